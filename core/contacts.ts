@@ -180,7 +180,7 @@ export class Contacts {
     let found = 0;
     for (; found < Math.min(before, this.#candidates.length); found++) {
       const node = this.#candidates[found]!;
-      if (peers.hears(node, now) && !peers.deaf(node, now)) break;
+      if (peers.hears(node, now) && !peers.deaf(node, now) && !peers.missesUs(node)) break;
     }
     if (found < Math.min(before, this.#candidates.length)) {
       this.#tried = found + 1;

@@ -66,7 +66,7 @@ export interface Context {
   now: Millis;
   /** The machine's own wall clock at that step, unchecked. */
   wall: Micros;
-  /** The node is about to stop, and gives up its read leases. */
+  /** The node is about to stop. It gives up its read leases, and holds back no commands. */
   isStopping: boolean;
   /** Some heartbeats stay frequent until this time, because a group is active or a merge waits. */
   activeUntil: Millis;

@@ -14,6 +14,16 @@ import type { Attempt } from "./multi_group.ts";
 import type { Position } from "./position.ts";
 import type { Topology } from "./topology.ts";
 
+/**
+ * How long a command may wait for an entry that is logged anyway, which saves packets and a sync. It never delays another
+ * command of its node, and keeps its place before the later ones.
+ *
+ * - `tick`: at a coordinator, for an entry that is due within a tick.
+ * - `entry`: up to 100 ms. A coordinator waits for its next entry, and another node for its own next batch.
+ * - `followed`: like `tick`. Another entry will follow, and no other replica needs this one earlier: see group/vote_fanout.ts.
+ */
+export type Pace = "tick" | "entry" | "followed";
+
 /** Every input that the core accepts. */
 export type Input =
   | { readonly kind: "receive"; readonly from: NodeId; readonly message: Message }
@@ -28,8 +38,7 @@ export type Input =
     readonly group: GroupId;
     readonly payload: Uint8Array;
     readonly dueAt?: Millis;
-    /** A coordinator may keep the command for its next entry, if that is due within a tick. */
-    readonly canWait?: boolean;
+    readonly pace?: Pace | undefined;
   }
   /**
    * Proposes one attempt of multi-group commands (merge `ts`). It is refused in all groups or in none. Each
@@ -306,7 +315,7 @@ export interface Delivery {
   /** Indices of batches in the entry that occurred before in this log and have no effect; usually null. */
   readonly repeated: ReadonlySet<number> | null;
   /** For multi-group commands, their entries in the subscription's other groups, which may hold other parts. */
-  readonly siblings?: readonly Entry[];
+  readonly siblings?: readonly Pick<Delivery, "group" | "entry">[];
 }
 
 /** The group's log has been trimmed up to here: the journal may drop these entries. */

@@ -33,6 +33,8 @@ export class Heartbeats {
   readonly #contacts: Contacts;
   #sequence = 0;
   #sentAt: Millis = -Infinity;
+  /** `wakeAt` after the last flush. A command on an idle node moves `wakeAt` into the past, which is no stall. */
+  #plannedAt: Millis = Infinity;
   /**
    * The interval that the last heartbeats announced. It applies even if the node has since become
    * idle, because peers would otherwise suspect it.
@@ -252,7 +254,7 @@ export class Heartbeats {
    */
   noticeStall(): void {
     const { now, limits, peers } = this.#context;
-    if (this.#sentAt !== -Infinity && now > this.wakeAt + limits.stallMs) peers.resume(now, this.#sentAt);
+    if (now > this.#plannedAt + limits.stallMs) peers.resume(now, this.#sentAt);
   }
 
   onHeartbeat(from: NodeId, message: Heartbeat): void {
@@ -334,6 +336,7 @@ export class Heartbeats {
       for (const node of this.#hurried) if (peers.has(node)) this.#send(node, false);
       this.#hurried.clear();
     }
+    this.#plannedAt = this.wakeAt;
   }
 
   /** Leaves out the peers that can wait, unless there is news for all. */

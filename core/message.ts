@@ -123,7 +123,7 @@ export interface Accept {
   readonly entry: Entry;
   /** How far the sender knows the log decided. */
   readonly decided: Instance;
-  /** The coordinator promises that all its later timestamps are above this value; see Frontier. */
+  /** All the coordinator's later timestamps are above this value; see Frontier. 0 if another entry follows; see VoteFanout. */
   readonly clock: Stamp;
 }
 

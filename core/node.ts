@@ -424,6 +424,12 @@ export class CoreNode {
     return this.#groups.get(group)?.history.sharesHistory(snapshotMetadata) === false;
   }
 
+  /** 0 if this node knows none. As in `view`, but cheap. */
+  coordinatorOf(id: GroupId): NodeId {
+    const group = this.#groups.get(id);
+    return group?.shape.isFollower === false ? group.lease.holder : ballotNode(this.#directory.ballotOf(id));
+  }
+
   /** Cheap while the group has a coordinator. */
   outage(group: GroupId): Outage | null {
     return this.#started ? outageOf(this.#context, group, this.#groups.get(group), this.#directory) : null;
@@ -532,12 +538,12 @@ export class CoreNode {
     this.#heartbeats.onHeartbeat(from, message);
   }
 
-  #propose({ ticket, group: id, payload, dueAt = Infinity, canWait }: Input & { kind: "propose" }): void {
+  #propose({ ticket, group: id, payload, dueAt = Infinity, pace }: Input & { kind: "propose" }): void {
     const { out, now } = this.#context;
     const group = this.#groups.get(id);
     if (now > dueAt) out.refuse({ ticket, ...tooLate });
     else if (this.#context.isSparse && this.#isOutside(id)) this.#outside.propose(id, ticket, payload);
-    else if (group) group.proposer.propose(ticket, payload, canWait);
+    else if (group) group.proposer.propose(ticket, payload, pace);
     else out.refuse({ ticket, code: "internal", reason: `this node is not a member of group ${id}` });
   }
 

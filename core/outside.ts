@@ -89,8 +89,10 @@ class Route implements ProposerGroup {
   flush(): void {
     const { directory, contacts, groups } = this.#parts;
     const { lease, proposer, id } = this;
-    const own = this.#joined?.lease;
-    const ballot = own === undefined ? directory.ballotOf(id) : own.holder === 0 ? 0 : own.ballot;
+    // A follower hears the coordinator's heartbeat up to a round trip before its report.
+    const own = groups.get(id)?.lease;
+    const heard = own?.holder ? own.ballot : 0;
+    const ballot = this.#joined === undefined ? Math.max(heard, directory.ballotOf(id)) : heard;
     contacts.watch(directory.epochOf(id)?.acceptors ?? this.spec.acceptors);
     if (groups.has(id)) proposer.forget();
     if (ballot !== lease.ballot) {

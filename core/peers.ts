@@ -45,6 +45,8 @@ class Peer {
   nextInMs: Millis = 0;
   /** When we sent the newest heartbeat that this peer has echoed, by our clock. */
   sawUsAt: Millis = -Infinity;
+  /** How long it had received no heartbeat of this node when it sent its last one. */
+  heldMs: Millis = 0;
   rttMs: Millis | null = null;
   rttMinMs: Millis = Infinity;
   /** When this node learned that there is such a peer; −Infinity if it knew from the start. */
@@ -167,6 +169,7 @@ export class Peers {
     peer.broken = false;
     peer.isHeard = true;
     peer.nextInMs = Math.min(Math.max(beat.nextInMs, 0), nextInMsMax);
+    peer.heldMs = beat.echoHeldMs;
     // A wrong echo, mistaken for a response to this incarnation, could make the peer appear
     // connected indefinitely.
     if (isEcho) {
@@ -315,6 +318,11 @@ export class Peers {
     return now >
       Math.max(peer.sawUsAt, peer.metAt) + 3 * interval + 3 * this.#limits.heartbeatIdleMs +
         2 * (peer.rttMs ?? 0);
+  }
+
+  /** Whether the peer's last heartbeat shows that it suspects this node. It is an earlier sign than `deaf`, but a stall here causes it too. */
+  missesUs(node: NodeId): boolean {
+    return (this.#peers.get(node)?.heldMs ?? 0) > 3 * this.#limits.heartbeatIdleMs + this.#limits.stallMs;
   }
 
   /**

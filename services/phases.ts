@@ -26,6 +26,10 @@ export class PhaseTimer implements PhaseTimes {
   kind: "read" | "write" | null = null;
   /** The groups that it has written to, or else those that it has read. */
   groups: readonly GroupId[] = noGroups;
+  /** The request's room in admission control. */
+  admitted: { setAside(isAside: boolean): boolean } | undefined;
+  /** For a batch, which has a limit of its own: the request has left that room, or has returned. */
+  onAside: ((isAside: boolean) => void) | undefined;
   readonly startedMs: Millis;
   readonly #clock: { mono(): Millis };
   #hasWritten = false;
@@ -58,6 +62,18 @@ export class PhaseTimer implements PhaseTimes {
     if (!this.#hasWritten) this.groups = noGroups;
     this.#hasWritten = true;
     this.#addGroup(group);
+  }
+
+  /** The request needs no room until a command for several groups has ended. */
+  stepAside(ordered: Promise<unknown>): void {
+    const { admitted, onAside } = this;
+    if (admitted?.setAside(true) !== true) return;
+    onAside?.(true);
+    const back = (): void => {
+      admitted.setAside(false);
+      onAside?.(false);
+    };
+    ordered.then(back, back);
   }
 
   /** A wait that belongs to no phase, such as a long poll. */

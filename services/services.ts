@@ -235,6 +235,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
     requests,
     replicas,
     commitsKept: limits.commitsKept,
+    isUpgraded: () => upgraded.isFinished,
     readSynced: (replica, read) => readSynced(context, replica, read),
     refusal: (replica, part, command, elsewhere) =>
       refusalOfPart(orderer, replica, part) ?? refusalOfGrowth(context, replica, part) ??
@@ -295,7 +296,7 @@ export function createServices(orderer: Orderer, options: ServiceOptions): Servi
   const peers: Peers = new Peers(context, options.peers, kinds);
   const anywhere: Anywhere = anywhereFor(context);
   const cluster = clusterKv(context);
-  const upgraded = new Upgraded({
+  const upgraded: Upgraded = new Upgraded({
     orderer,
     cluster,
     has: (key) => (replicas.kvs.get(metaId)?.machine.versionOf(key) ?? null) !== null,

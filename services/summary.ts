@@ -29,7 +29,9 @@ export interface RangeSummary {
   readonly end?: NamedKey;
 }
 
-export type OperationSummary = { readonly op: string } & (NamedKey | { readonly log: string });
+export type OperationSummary =
+  & { readonly op: string }
+  & (NamedKey | { readonly log: string } | { readonly group: string });
 
 type Logs = { readonly logs: readonly string[] };
 type Consumer = Logs & { readonly consumer: string };
@@ -257,6 +259,7 @@ const services = byNumber(
     txnService: transaction,
     // It only records the outcome of commands that have been shown.
     parkingService: () => null,
+    arbiterService: () => null,
     queueService: queues,
     retentionService: retentions,
     logMoveService: logMoves,
@@ -353,10 +356,11 @@ function consumerOf(reader: Reader): Consumer {
   return { logs: [logName(reader)], consumer: reader.binary(reader.u8()) };
 }
 
-function transaction(reader: Reader): Summary | null {
+function transaction(reader: Reader, nameOf: (group: GroupId) => string): Summary | null {
   const operations = readTxn(reader);
   if (operations === null) return null;
-  return { kind: "txn", count: operations.length, ops: operations.slice(0, operationsMax).map(operationOf) };
+  const ops = operations.slice(0, operationsMax).map((one) => operationOf(one, nameOf));
+  return { kind: "txn", count: operations.length, ops };
 }
 
 /** Combines the summaries of two groups' parts of one command. Both may also be of the whole command. */
@@ -370,7 +374,8 @@ export function joinSummaries<S extends Summary>(one: S, other: Summary): S {
   return { ...one, count: one.count + other.count, ops: [...one.ops, ...other.ops].slice(0, operationsMax) };
 }
 
-function operationOf(operation: Operation): OperationSummary {
+function operationOf(operation: Operation, nameOf: (group: GroupId) => string): OperationSummary {
+  if (operation.kind === "multicast") return { op: operation.kind, group: nameOf(operation.group) };
   if (isOnLog(operation)) {
     return {
       op: operation.kind === "enqueue" ? "append" : operation.kind,
@@ -455,7 +460,7 @@ export function freesSpace(command: Uint8Array): boolean {
   const reader = new Reader().reset(command, header.headerBytes, command.byteLength);
   if (command[0]! >= header.keyedBit) header.readKey(reader);
   // Reads and deletions of the keys of a parked command wait for its decision.
-  if (service === header.parkingService) return true;
+  if (service === header.parkingService || service === header.arbiterService) return true;
   if (service === header.txnService) {
     return readTxn(reader)?.every(({ kind }) => storesNothing.has(kind)) ?? false;
   }

@@ -137,6 +137,7 @@ export class Acceptor {
     if (message.ring) shape.passOn(message, entry);
     frontier.coordinatorStates(message.ballot, message.entry.instance, message.clock);
     this.#group.onEntry(message.entry);
+    this.fanout.followed = message.clock === 0 ? message.entry.instance : 0;
     if (!this.continues(message.ballot, message.base, message.start)) return;
     if (entry) this.accept(message.ballot, message.base, message.start, entry);
     // The payload never reached this node, so fetch the entry.
@@ -366,7 +367,7 @@ export class Acceptor {
 
   /** A reader's node asks how far this acceptor has accepted. */
   asked(by: NodeId): void {
-    this.fanout.asked(by);
+    this.fanout.asked(by, this.#voteDue);
   }
 
   /** Queues the vote. It is sent once the records that it acknowledges are durable. */

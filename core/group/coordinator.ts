@@ -132,6 +132,7 @@ export class Coordinator {
         this.#schedule.add(batch);
         continue;
       }
+      this.#group.proposer.release();
       this.#queue.push(batch);
       this.#queueBytes += batch.bytes.byteLength + batchOverheadBytes;
     }
@@ -174,6 +175,7 @@ export class Coordinator {
     if (isPaused || log.isClosed) return;
     while (this.#waitMicros <= 0 && this.#flightEntries < limits.windowEntries) {
       this.#proposeScheduled(0, this.#schedule.nextUpTo);
+      this.#group.proposer.release();
     }
     this.#proposeQueued();
     // A full window opens with a decision, not with time.
@@ -318,7 +320,8 @@ export class Coordinator {
   }
 
   #send(entry: Entry, full: boolean): void {
-    const { log, clock, shape, spec, id } = this.#group;
+    const { log, clock, shape, spec, id, acceptor } = this.#group;
+    const isFollowed = !full && acceptor.fanout.leavesToNext(entry);
     shape.send({
       kind: "accept",
       group: id,
@@ -328,7 +331,7 @@ export class Coordinator {
       ring: spec.shape === "ring",
       entry,
       decided: log.decided,
-      clock: entry.instance < log.last ? 0 : clock.state(),
+      clock: entry.instance < log.last || isFollowed ? 0 : clock.state(),
     }, full);
   }
 

@@ -8,6 +8,7 @@ import type { Entry } from "../entry.ts";
 import { type Ballot, ballot, ballotNode, ballotRound, type Lsn, type Millis, type NodeId } from "../ids.ts";
 import type { Entries, Prepare, Promise1 } from "../message.ts";
 import { reachedByQuorum } from "../quorum.ts";
+import { metaId } from "../topology.ts";
 import type { RoleReason } from "../view.ts";
 import type { Group } from "./group.ts";
 import { type Candidacy, Selection } from "./selection.ts";
@@ -121,18 +122,30 @@ export class Election {
 
   /** The number of acceptors that are preferred to this one, and may campaign. */
   #rank(): number {
-    const { spec, context, lease } = this.#group;
+    const { context, lease } = this.#group;
     const resigned = lease.hasResigned(lease.ballot) ? ballotNode(lease.ballot) : 0;
     let rank = 0;
-    for (const node of spec.acceptors) {
+    for (const node of this.#succession()) {
       if (node === context.self) break;
       if (
-        node === resigned || context.peers.suspected(node, context.now) ||
+        node === resigned || context.peers.suspected(node, context.now) || context.peers.missesUs(node) ||
         this.#group.catchUp.needsCheckpoint(node)
       ) continue;
       rank++;
     }
     return rank;
+  }
+
+  /**
+   * The acceptors in order of preference. In the configuration group, the region of the last coordinator comes last: it may be
+   * lost as a whole, while its other nodes are not suspected yet, or still send.
+   */
+  #succession(): readonly NodeId[] {
+    const { id, spec: { acceptors }, lease, context: { topology: { nodes } } } = this.#group;
+    if (id !== metaId) return acceptors;
+    const regionOf = (of: NodeId): string | undefined => nodes.find((node) => node.id === of)?.region;
+    const last = regionOf(ballotNode(lease.ballot));
+    return acceptors.toSorted((a, b) => Number(regionOf(a) === last) - Number(regionOf(b) === last));
   }
 
   #others(): NodeId[] {
@@ -384,15 +397,15 @@ export class Election {
    * only preempt each other.
    */
   onPrepare(message: Prepare): void {
-    const { acceptor, coordinator, context, lease, spec } = this.#group;
+    const { acceptor, coordinator, context, lease } = this.#group;
     if (!message.preVote) this.#seen = Math.max(this.#seen, message.ballot);
     const candidate = ballotNode(message.ballot);
-    if (message.ballot <= acceptor.promised || lease.holds || coordinator.ballot !== 0) return;
+    if (message.ballot <= acceptor.promised || coordinator.ballot !== 0) return;
+    if (!lease.allows(candidate, message.released)) return;
     if (this.#candidacy) {
       // Both are in pre-vote: the preferred acceptor continues.
-      if (
-        !this.#candidacy.preVote || spec.acceptors.indexOf(candidate) > spec.acceptors.indexOf(context.self)
-      ) return;
+      const order = this.#succession();
+      if (!this.#candidacy.preVote || order.indexOf(candidate) > order.indexOf(context.self)) return;
       this.#candidacy = null;
     }
     const after = context.now + 2 * this.#farMs() + this.#backOffMs(1);

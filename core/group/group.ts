@@ -106,9 +106,9 @@ export class Group {
   readonly restart: Restart;
   readonly #beats = new Map<NodeId, Beat>();
   #slotsSeen = 0;
-  /** When the last multi-group entry arrived, and whether it came alone and no entry has followed it. */
+  /** When the last multi-group entry arrived, and how many more entries are exempt because it came alone. */
   #partAt: Millis = -Infinity;
-  #isPartAlone = false;
+  #exemptEntries = 0;
 
   constructor(spec: GroupSpec, context: Context, node: GroupNode, isDurable: boolean) {
     this.epochs = new Epochs(this, spec);
@@ -172,14 +172,14 @@ export class Group {
 
   /**
    * An entry was proposed here, or has arrived. Heartbeats become frequent, or a dead coordinator would be noticed too late.
-   * A lone multi-group batch is exempt, and so is the next entry, which usually holds its decision: the heartbeats of all its
-   * groups would cost more than the command itself.
+   * A lone multi-group batch is exempt, and so are the next two entries, which usually prepare and end it: the heartbeats of
+   * all its groups would cost more than the command itself.
    */
   onEntry({ batches: [first] }: { readonly batches: readonly { readonly isMultiGroup?: true }[] }): void {
     const { now, limits: { activeMs } } = this.context;
     const isPart = first?.isMultiGroup === true;
-    const isExempt = isPart ? now >= this.#partAt + activeMs : this.#isPartAlone;
-    this.#isPartAlone = isPart && isExempt;
+    const isExempt = isPart ? now >= this.#partAt + activeMs : this.#exemptEntries > 0;
+    this.#exemptEntries = !isExempt ? 0 : isPart ? 2 : this.#exemptEntries - 1;
     if (isPart) this.#partAt = now;
     this.activate(isExempt ? 0 : activeMs);
   }

@@ -5,10 +5,11 @@
  * Replicas recognize a repeated batch by its number, so a batch that is resent must not be split or merged.
  */
 import { type Batch, batchOverheadBytes, type Entry, packCommands } from "../entry.ts";
-import type { Refusal } from "../effects.ts";
+import type { Pace, Refusal } from "../effects.ts";
 import type { Context } from "../context.ts";
 import { noCoordinator } from "../founding.ts";
 import { type Ballot, type GroupId, type Millis, type NodeId, type Origin, origin } from "../ids.ts";
+import { hasCommitVotes } from "../multi_group.ts";
 import type { GroupSpec } from "../topology.ts";
 
 /** What a proposer needs of a group, which this node need not host (see core/outside.ts). */
@@ -27,6 +28,7 @@ export interface ProposerGroup {
 
 interface Pending {
   readonly batch: Batch;
+  readonly isFollowed: boolean;
   /** The ballot of the coordinator that it was last sent to; 0 if it has not been sent. */
   sentIn: Ballot;
   sendAgainAt: Millis;
@@ -35,6 +37,8 @@ interface Pending {
 
 /** A group that has had no coordinator for this long takes no more proposals: they would only time out. */
 const noCoordinatorMs = 2_000;
+/** How long commands of pace `entry` are held. They may then wait for one more tick. */
+const holdMs = 95;
 
 export class Proposer {
   readonly #group: ProposerGroup;
@@ -43,6 +47,10 @@ export class Proposer {
   #openBytes = 0;
   /** None of the open commands needs an entry of its own. */
   #canWait = true;
+  /** All open commands have the pace `followed`. */
+  #areFollowed = true;
+  /** Null unless there are open commands, and all of them wait for the next entry. */
+  #heldUntil: Millis | null = null;
   /** Undecided batches, in order of sequence. */
   readonly #pending = new Map<number, Pending>();
   #pendingBytes = 0;
@@ -68,17 +76,20 @@ export class Proposer {
   }
 
   get wakeAt(): Millis {
-    return this.#resendAt;
+    return Math.min(this.#resendAt, this.#heldUntil ?? Infinity);
   }
 
-  propose(ticket: number, payload: Uint8Array, canWait = false): void {
+  propose(ticket: number, payload: Uint8Array, pace?: Pace): void {
     const { context, context: { limits } } = this.#group;
     const refusal = this.refusal(payload.byteLength);
     if (refusal !== null) return context.out.refuse({ ticket, ...refusal });
+    if (pace !== "entry") this.#heldUntil = null;
+    else if (this.#open.length === 0) this.#heldUntil = context.now + holdMs;
     this.#open.push(payload);
-    this.#canWait &&= canWait;
+    this.#canWait &&= pace !== undefined;
+    this.#areFollowed &&= pace === "followed";
     this.#openBytes += payload.byteLength + 4;
-    if (!canWait) this.#group.activate();
+    if (pace === undefined) this.#group.activate();
     if (this.#openBytes >= limits.batchBytes || this.#open.length >= limits.batchCommands) this.#close();
   }
 
@@ -121,7 +132,9 @@ export class Proposer {
     this.#open = [];
     this.#openBytes = 0;
     this.#canWait = true;
-    this.#add({ origin: this.#origin, sequence: this.reserve(), count, bytes });
+    this.#heldUntil = null;
+    this.#add({ origin: this.#origin, sequence: this.reserve(), count, bytes }, this.#areFollowed);
+    this.#areFollowed = true;
   }
 
   /** A sequence number that no other batch gets. */
@@ -134,13 +147,21 @@ export class Proposer {
 
   /** Proposes this group's part of a multi-group batch (see core/multi_group.ts). */
   join(sequence: number, count: number, bytes: Uint8Array): void {
-    this.#add({ origin: this.#origin, sequence, count, bytes, isMultiGroup: true });
+    const batch = { origin: this.#origin, sequence, count, bytes, isMultiGroup: true } as const;
+    this.#add(batch, hasCommitVotes(batch));
+    // A coordinator logs the part only at its timestamp, and releases the held commands then.
+    if (this.#group.lease.holder !== this.#group.context.self) this.#heldUntil = null;
   }
 
-  #add(batch: Batch): void {
+  /** Whether this node has proposed the batch, and it takes effect only with a later entry. */
+  isFollowed({ origin, sequence }: Batch): boolean {
+    return origin === this.#origin && this.#pending.get(sequence)?.isFollowed === true;
+  }
+
+  #add(batch: Batch, isFollowed: boolean): void {
     const { now } = this.#group.context;
     const waitMs = this.#backOffMs();
-    this.#pending.set(batch.sequence, { batch, sentIn: 0, sendAgainAt: now + waitMs, waitMs });
+    this.#pending.set(batch.sequence, { batch, isFollowed, sentIn: 0, sendAgainAt: now + waitMs, waitMs });
     this.#count(batch, 1);
     this.#fresh.push(batch);
     this.#resendAt = Math.min(this.#resendAt, now + waitMs);
@@ -148,11 +169,20 @@ export class Proposer {
 
   /** `isEntrySoon`: this node coordinates, and will propose another entry within a tick. */
   flush(isEntrySoon = false): void {
-    if (this.#open.length > 0 && !(isEntrySoon && this.#canWait)) this.#close();
+    const { now, isStopping } = this.#group.context;
+    if (this.#heldUntil !== null && (now >= this.#heldUntil || isStopping)) this.#heldUntil = null;
+    if (this.#open.length > 0 && this.#heldUntil === null && !(isEntrySoon && this.#canWait)) this.#close();
     if (this.#fresh.length === 0) return;
     const batches = this.#fresh;
     this.#fresh = [];
     this.#send(batches);
+  }
+
+  /** This node coordinates and is about to log an entry, so the commands that wait for one are sent. */
+  release(): void {
+    if (this.#heldUntil === null) return;
+    this.#heldUntil = null;
+    this.flush();
   }
 
   /**

@@ -7,6 +7,9 @@
  * If no entry follows, the coordinator notifies them separately. With q2 = 2 its own vote suffices,
  * since each acceptor also has its own; otherwise it forwards the votes of a quorum. The other
  * acceptors send theirs later still, and only if the coordinator is slow, distant or down.
+ *
+ * Some entries take effect only with a later one, as the part of a transaction does with its decision. If the
+ * coordinator has proposed such an entry itself, all acceptors wait much longer for the next one.
  */
 import type { Entry } from "../entry.ts";
 import { ballotNode, type Instance, type Millis, type NodeId, originNode } from "../ids.ts";
@@ -23,6 +26,8 @@ const coordinatorLaterMs = 2;
 const quickDecisionMs = 10;
 /** How long the other acceptors wait for the coordinator to announce the decision. */
 const laterMs = 20;
+/** How much longer all wait if another entry will follow. That usually needs a message from another region. */
+const followedMs = 150;
 
 export class VoteFanout {
   readonly #group: Group;
@@ -50,6 +55,10 @@ export class VoteFanout {
   #told: Instance = 0;
   /** When the deferred vote is due; Infinity if there is no recipient or nothing to send yet. */
   laterAt: Millis = Infinity;
+  /** The entry that the coordinator leaves to its next one to announce, or 0. Its `accept` has no clock. */
+  followed: Instance = 0;
+  /** That is so for all entries that the next vote covers. */
+  #areFollowed = true;
 
   constructor(group: Group) {
     this.#group = group;
@@ -65,8 +74,21 @@ export class VoteFanout {
     this.#leave([]);
   }
 
+  /**
+   * Whether this coordinator leaves its new entry to the next one to announce. Members that wait for every vote also need
+   * the clock, and with q2 > 2 the votes that a reader asks for may not be enough.
+   */
+  leavesToNext({ instance, kind, batches }: Entry): boolean {
+    const { proposer, spec, shape } = this.#group;
+    const isFollowed = kind === "batch" && batches.every((batch) => proposer.isFollowed(batch)) &&
+      spec.shape === "star" && spec.q2 <= 2 && shape.others.every((node) => this.#deferrable.has(node));
+    this.followed = isFollowed ? instance : 0;
+    return isFollowed;
+  }
+
   /** The next vote covers this entry. */
   concerns(entry: Entry): void {
+    this.#areFollowed &&= entry.instance === this.followed;
     if (entry.kind === "epoch") return this.everybody();
     for (const { origin } of entry.batches) this.#concerned.add(originNode(origin));
   }
@@ -88,9 +110,9 @@ export class VoteFanout {
     const told = shape.others.filter(waits);
     // The entry that this vote is for has just announced the decided prefix to all members.
     this.#told = log.decided;
-    const dueAt = this.#passesOn
-      ? Infinity
-      : context.now + (this.#coordinates ? this.#callerWaitsMs + coordinatorLaterMs : laterMs);
+    const waitMs = this.#coordinates ? this.#callerWaitsMs + coordinatorLaterMs : laterMs;
+    const dueAt = this.#passesOn ? Infinity : context.now + waitMs + (this.#areFollowed ? followedMs : 0);
+    this.#areFollowed = true;
     this.laterAt = this.#passesOn || log.decided >= this.#upTo ? dueAt : Math.min(this.laterAt, dueAt);
     this.#leave(told.length === shape.others.length ? [] : shape.others.filter((node) => !waits(node)));
     this.#concerned.clear();
@@ -116,9 +138,10 @@ export class VoteFanout {
 
   /**
    * A reader's node has asked how far this acceptor has accepted, and will wait for that to be
-   * decided.
+   * decided. `isVoteDue`: that includes entries of this tick.
    */
-  asked(by: NodeId): void {
+  asked(by: NodeId, isVoteDue: boolean): void {
+    if (isVoteDue) this.#concerned.add(by);
     if (!this.#left.includes(by)) return;
     this.#group.context.out.sendAfterPersist([by], this.#vote!);
     // The responders' votes may not be enough, so the coordinator still announces the decision.

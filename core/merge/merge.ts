@@ -394,7 +394,9 @@ export class Merge {
       to,
       repeated: source.repeated,
       ...this.#sources.length > 1 && multiGroupBatch(entry) !== null && {
-        siblings: this.#sources.flatMap(({ head }) => head !== entry && isSame(head, entry) ? [head!] : []),
+        siblings: this.#sources.flatMap(({ group, head }) =>
+          head !== entry && isSame(head, entry) ? [{ group: group.id, entry: head! }] : []
+        ),
       },
     });
     this.#demand -= to - from;

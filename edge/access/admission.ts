@@ -63,6 +63,8 @@ const lateMs = 50;
 /** Multiplicative decrease and additive increase of the limit, at each call of `adapt`. */
 const shrink = 0.75;
 const growth = 64;
+/** Beyond the room, this many times as many requests may wait for other groups. */
+const asideFactor = 2;
 
 /** The limits while memory is short. The largest body still fits. */
 const restrictedRequests = 32;
@@ -95,7 +97,12 @@ export class Admission {
   #limits: AdmissionLimits;
   #room: number;
   readonly #requests = new Share();
+  /** The requests that wait for other groups. */
+  readonly #aside = new Share();
   readonly #bytes = new Share();
+  /** The requests that have ended in about the last `retryAfterMs`, as of the last call of `adapt`, and those since. */
+  #served = 0;
+  #adaptedAtMs = 0;
   readonly #open: OpenStreams;
   #refused = 0;
   /** Requests whose body is arriving, oldest first. */
@@ -114,11 +121,14 @@ export class Admission {
   /**
    * To be called regularly with the event loop's delay. When the loop is late, lower concurrency gives the same
    * throughput at lower latency. Request latency is no measure of load, since it may come from the distance to other
-   * nodes.
+   * nodes. A node with a CPU limit is late with any load, so it keeps room for what it processes in a second.
    */
   adapt(lateBy: number): void {
     const { requestsMin, requestsMax } = this.#limits;
-    if (lateBy > lateMs) {
+    const now = this.clock.mono();
+    this.#served *= Math.exp((this.#adaptedAtMs - now) / retryAfterMs);
+    this.#adaptedAtMs = now;
+    if (lateBy > lateMs && this.#room > this.#served) {
       this.#room = Math.max(Math.min(requestsMin, requestsMax), Math.floor(this.#room * shrink));
     } else this.#room = Math.min(requestsMax, this.#room + growth);
   }
@@ -252,9 +262,25 @@ export class Admission {
     return this.#open.add(kind, connection, holder);
   }
 
+  /** Takes a request out of the room until `stepBack`. False if too many have left it. */
+  stepAside(holder: Holder): boolean {
+    if (!this.#aside.admits(holder, this.#room * asideFactor)) return false;
+    this.#aside.add(holder, this.#room * asideFactor);
+    this.#requests.remove(holder);
+    return true;
+  }
+
+  /** Even into a full room, since the request is nearly done. */
+  stepBack(holder: Holder): void {
+    this.#aside.remove(holder);
+    this.#requests.add(holder, this.#room);
+  }
+
   leave(bytes: number, lingering: boolean, holder: Holder): void {
     this.#bytes.remove(holder, bytes);
-    if (!lingering) this.#requests.remove(holder);
+    if (lingering) return;
+    this.#requests.remove(holder);
+    this.#served++;
   }
 
   /** Counts a request that was refused with `refusal`. */
@@ -370,6 +396,7 @@ export class Admitted {
   #bytes: number;
   #effects: Effects | undefined;
   #lingering = false;
+  #isAside = false;
   #left = false;
   #refuseBody: ((reason: AbandonedBody) => void) | null = null;
 
@@ -471,13 +498,24 @@ export class Admitted {
   linger(kind: StreamKind = this.arrival?.streamKind ?? "stream"): void {
     if (this.#left || this.#lingering) return;
     this.beforeLinger?.();
+    this.setAside(false);
     this.onLeave(this.#admission.linger(kind, this.arrival?.connection() ?? null, this.#holder));
     this.#lingering = true;
+  }
+
+  /** A request that waits for other groups uses no CPU time, so only its bytes count. Returns whether that has changed. */
+  setAside(isAside: boolean): boolean {
+    if (isAside === this.#isAside || this.#left || this.#lingering) return false;
+    if (!isAside) this.#admission.stepBack(this.#holder);
+    else if (!this.#admission.stepAside(this.#holder)) return false;
+    this.#isAside = isAside;
+    return true;
   }
 
   /** The request has ended. May be called more than once. */
   leave(): void {
     if (this.#left) return;
+    this.setAside(false);
     this.#left = true;
     this.#admission.leave(this.#bytes, this.#lingering, this.#holder);
     if (this.#onLeave !== null) { for (const release of this.#onLeave) release(); }

@@ -1,7 +1,7 @@
 /**
  * Collects the hints of one request: where the keys and logs of its calls are, if this node has no replica of them. A
  * boundary may name a tenant, so a hint covers only what its caller has a grant on. A group's main writer also learns
- * its coordinator.
+ * its coordinator, and a client that writes to several groups learns the followers of this node's.
  */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
@@ -14,6 +14,7 @@ import { type KeyRange, parseBound } from "../../services/machines/keys.ts";
 import type { Operation } from "../../services/operations/operation.ts";
 import {
   coordinatorField,
+  followerFields,
   groupFields,
   hintsBytesMax,
   logField,
@@ -40,6 +41,7 @@ export class Hints {
   readonly #fields = new Set<string>();
   #bytes = 0;
   #isFull = false;
+  #hasFollowers = false;
   /** The last range that needs no further hint. The next key is usually in it. */
   #settled: KeyRange = { from: "", to: "" };
 
@@ -64,7 +66,9 @@ export class Hints {
     if (operation.effect === "read") this.#loop = null;
     try {
       if (operation.scope === "key") return this.#noteKey(parseBound(args[0] as Key, Infinity));
-      for (const need of needsOf(operation, args, log)) {
+      const needs = needsOf(operation, args, log);
+      if (needs.length > 1 && operation.effect !== "read" && !this.#hasFollowers) this.#noteFollowers(needs);
+      for (const need of needs) {
         if (need.resource === "keys") this.#noteKey(need.from);
         else if (need.resource === "log") this.#noteLog(need);
       }
@@ -110,6 +114,30 @@ export class Hints {
     else this.#add([home, ...groups], logField(need.name));
   }
 
+  #noteFollowers(needs: readonly Need[]): void {
+    const { orderer, orderer: { topology }, peers } = this.#context;
+    const groups = needs.map((need) =>
+      need.resource === "keys"
+        ? partitionsOf(topology).around(need.from)?.group
+        : need.resource === "log"
+        ? knownLog(this.#context, need.name)?.home
+        : undefined
+    );
+    const own = groups.find((group, at) =>
+      group !== undefined && peers.has(group) && this.#policy.allows(this.#caller, needs[at]!)
+    );
+    if (own === undefined || !hasGroup(topology, own)) return;
+    if (groups.every((group) => group === undefined || peers.has(group))) return;
+    this.#hasFollowers = true;
+    const home = topology.nodes.find(({ id }) => id === orderer.self)?.region;
+    const followers = groupById(topology, own).learners.flatMap((learner) =>
+      topology.nodes.filter(({ id, region }) =>
+        id === learner && region === home && id !== orderer.coordinatorOf(own)
+      )
+    );
+    if (followers.length > 0) this.#add([own], followerFields(followers.map(({ name }) => name)));
+  }
+
   #noteLoop(group: GroupId): void {
     const { orderer, orderer: { topology: { nodes } }, replicas } = this.#context;
     const isMain = this.#writers.confirms(group, this.#loop!, replicas.kvs.get(group)?.replica.commands ?? 0);
@@ -144,7 +172,8 @@ export class Hints {
       group: groups[0]!.name,
       version: (topology as Topology & { readonly version?: number }).version ?? 0,
       nodes: replicas.map(({ name }) => name),
-      urls: this.#hasUrls ? replicas.map(({ http }) => http) : [],
+      // A client that has reached a replica needs no other.
+      urls: this.#hasUrls && replicas.every(({ id }) => id !== self) ? replicas.map(({ http }) => http) : [],
     });
   }
 }

@@ -78,7 +78,7 @@ export function needsOf(operation: Operation, args: readonly unknown[], log = ""
         name,
       }));
     case "steps":
-      return (first as Step[]).map(stepNeed);
+      return (first as Step[]).flatMap(stepNeed);
     case "erasure": {
       const { from, to } = parseErasureId(first as string);
       return [{ resource: "keys", right: right as KeyRight, from, to }];
@@ -128,7 +128,7 @@ export function toReadRanges(ranges: readonly KeyRange[]): Intent {
   return { needs: ranges.map((range) => keysNeed(range, false)), kind: "read" };
 }
 
-function stepNeed(step: Step): Need {
+function stepNeed(step: Step): Need | Need[] {
   const { kind, key } = step;
   switch (kind) {
     case "check":
@@ -152,6 +152,8 @@ function stepNeed(step: Step): Need {
       return logNeed(key, "append");
     case "done":
       return logNeed(key, "consume");
+    case "multicast":
+      return step.groups.map((name) => ({ resource: "group", right: "send", name }));
   }
 }
 

@@ -4,7 +4,7 @@ import { errorFrom } from "../../core/reasons.ts";
 import type { Watch } from "../../services/api.ts";
 import { withOutcome } from "../../services/call/effects.ts";
 import type { ServiceLimits } from "../../services/limits.ts";
-import type { PhaseTimer } from "../../services/phases.ts";
+import { type PhaseTimer, timerOf } from "../../services/phases.ts";
 import type { Admission, Admitted } from "./admission.ts";
 import type { Authenticator } from "./authenticator.ts";
 import { type Caller, forbiddenTo } from "./caller.ts";
@@ -102,6 +102,7 @@ export class Pipeline {
     const { policy, backendOf } = this.#stages;
     const caller = this.#caller;
     this.admitted = this.#enter(writes, bytes, isRenewal);
+    if (this.timer !== undefined) this.timer.admitted = this.admitted;
     // Nothing can narrow the rights of a caller without a credential.
     if (caller.credential === null && policy.allowsAll?.(caller) === true) this.cleared = backendOf(caller);
     return this.admitted;
@@ -163,6 +164,8 @@ export class Pipeline {
   ): Promise<T> {
     const intent = describe();
     const admitted = this.#begin(intent, intent.waits === true);
+    const timer = timerOf(args[optionsAt] as object | undefined);
+    if (timer !== undefined) timer.admitted = admitted;
     try {
       if (intent.waits !== true || admitted === undefined) return await this.#run(args, run);
       return await this.#wait(intent, args, optionsAt, (args) => this.#run(args, run));

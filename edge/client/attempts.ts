@@ -34,6 +34,7 @@ export class Attempts {
   readonly #endsAt: number;
   #order: readonly Node[] | null = null;
   #tried = 0;
+  #refusedRound = -1;
   #resends = 0;
   #hasForgotten = false;
   /** The last error that a node reported. It is more informative than a later connection failure. */
@@ -57,6 +58,7 @@ export class Attempts {
    */
   failed(error: CarillonError, source: Source, sent: Sent): number | CarillonError {
     const { resends } = this;
+    if (error.outcome === "applied") this.#nodes.seen.add(error.facts["position"]);
     // The position of a client that has been idle for long is too old to date its first attempt.
     if (error.outcome !== "none" && !resends?.token) resends?.doubt(sent);
     if (resends?.resolves(error)) return 0;
@@ -76,7 +78,12 @@ export class Attempts {
     // A credential's quota says nothing about the node, and its caller has to see it.
     const isOverload = error.code === "overloaded" && error.facts["credential"] === undefined;
     const { platform } = this.#nodes;
-    if (isOverload && !this.#throttle.refused(sentAt, platform.clock.mono())) return this.#final(error);
+    // The replicas of a saturated group refuse together, so one round of the nodes counts as one refusal.
+    const round = Math.floor(this.#tried / this.#nodes.all.length);
+    if (isOverload && round !== this.#refusedRound) {
+      this.#refusedRound = round;
+      if (!this.#throttle.refused(sentAt, platform.clock.mono())) return this.#final(error);
+    }
     const order = this.#order ??= this.#nodes.from(this.node);
     this.node = order[++this.#tried % order.length]!;
     this.#foreign ??= foreignPosition(error);

@@ -1,4 +1,5 @@
 /** The calls that wait because the client has reached its limit of calls in flight, oldest first. */
+import { inFlightMax } from "./throttle.ts";
 
 /** A shorter observation says little about the rate. */
 const observedMsMin = 500;
@@ -16,9 +17,20 @@ export class Backlog<T> {
     return this.#calls.length - this.#head;
   }
 
+  get oldest(): T | undefined {
+    return this.#calls[this.#head];
+  }
+
   push(call: T, now: number): void {
     if (this.length === 0) [this.#since, this.#taken] = [now, 0];
     this.#calls.push(call);
+  }
+
+  /** For a call that has had its turn, and was refused. */
+  unshift(call: T, now: number): void {
+    if (this.length === 0) this.push(call, now);
+    else if (this.#head > 0) this.#calls[--this.#head] = call;
+    else this.#calls.unshift(call);
   }
 
   shift(): T {
@@ -31,9 +43,11 @@ export class Backlog<T> {
 
   /**
    * Whether a new call would probably wait for more than half of its timeout. Never for a burst, whose calls arrive
-   * before a rate is known. `perMsMin`: the rate at which the queue is certain to move.
+   * before a rate is known. `perMsMin`: the rate at which the queue is certain to move. `waitedMs`: by the oldest call.
    */
-  isTooLong(timeoutMs: number, now: number, perMsMin: number): boolean {
+  isTooLong(timeoutMs: number, now: number, perMsMin: number, waitedMs: number = 0): boolean {
+    // A saturated node responds in bursts, between which the rate seems too low. Only a flood is refused on that guess.
+    if (this.length <= inFlightMax && waitedMs < timeoutMs / 2) return false;
     const observedMs = now - this.#since;
     if (this.#taken === 0 || this.length === 0 || observedMs < Math.min(observedMsMin, timeoutMs / 4)) {
       return false;

@@ -18,8 +18,10 @@ export interface CallSettings {
 export interface Subject {
   /** As a binary string. For a range, its start. */
   readonly key?: string | undefined;
+  /** For a range, its exclusive end; null if it has none. */
+  readonly end?: string | null | undefined;
   readonly log?: string | undefined;
-  /** The further data of a transaction or an append. */
+  /** The further data of a transaction or an append, or that of a call which is not routed. */
   readonly others?: readonly Subject[] | undefined;
 }
 
@@ -61,6 +63,10 @@ export interface Operation<T> extends Subject {
   readonly settings: CallSettings;
   /** A renewal. It does not wait behind other calls when the client limits its concurrency. */
   readonly isUrgent?: boolean;
+  /** A write that may concern several groups, and nothing but its subject. See detours.ts. */
+  readonly mayDetour?: boolean;
+  /** A transaction that sends a message. */
+  readonly hasMessage?: boolean;
   fromResult(result: Document): T;
   /** The request, without the settings. */
   request(): Call;

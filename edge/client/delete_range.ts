@@ -43,6 +43,7 @@ function request(transport: Transport, { from, to }: KeyRange, options: CallOpti
     fields: { paged: true },
     lane: laneOf(from),
     key: from,
+    end: to,
     result: (result) => ({
       deleted: numberOf(result, "deleted"),
       position: textOf(result, "position"),

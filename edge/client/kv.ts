@@ -42,7 +42,7 @@ import { list } from "../../services/kv/list.ts";
 import { isLive } from "../../services/kv/live.ts";
 import { OverwrittenEntry } from "../../services/kv/overwritten.ts";
 import { defaultServiceLimits } from "../../services/limits.ts";
-import { parseBound, parseErased, parseKey, parseRange } from "../../services/machines/keys.ts";
+import { parseBound, parseErased, parseKey, parseRange, prefixEnd } from "../../services/machines/keys.ts";
 import { parseOperand } from "../../services/machines/txn/numbers.ts";
 import { binaryBytes, binaryString } from "../../services/memory/bytes.ts";
 import type { Content } from "../../services/memory/content.ts";
@@ -51,6 +51,7 @@ import { InvokedKv, kvOperations } from "../../services/operations/kv.ts";
 import { Runner } from "../../services/operations/operation.ts";
 import { inWorkerd } from "../requests/platform.ts";
 import { randomId } from "../util/timer.ts";
+import type { Subject } from "./call.ts";
 import { batchItem } from "./batch_item.ts";
 import { remoteDeleteRange } from "./delete_range.ts";
 import {
@@ -439,9 +440,10 @@ class RemoteKv implements PurgingKv {
   }
 }
 
-function subjectOfRange({ prefix, start }: CountOptions): { readonly lane: string; readonly key: string } {
+function subjectOfRange({ prefix, start, end }: CountOptions): Subject & { readonly lane: string } {
   const key = parseBound(prefix ?? start ?? "", keyBytesMax);
-  return { lane: laneOf(key), key };
+  const to = prefix !== undefined ? prefixEnd(key) : parseBound(end ?? "", Infinity) || null;
+  return { lane: laneOf(key), key, end: to };
 }
 
 /** A key that is not UTF-8, or is "." or "..", cannot be a path segment, so it is sent as base64url in the query. */

@@ -85,7 +85,7 @@ export function outcomeOf({ operation, state, attempts }: Pending): "unknown" | 
 }
 
 /** A short wait is not subtracted, because a node serves calls with the same timeout with one timer. */
-export function leftMs({ timeoutMs, endsAt }: Pending, now: number): number {
+export function leftMs({ timeoutMs, endsAt }: Pick<Pending, "timeoutMs" | "endsAt">, now: number): number {
   const left = endsAt - now;
   return timeoutMs - left < Math.max(pollMs, timeoutMs / 16) ? timeoutMs : Math.max(1, Math.floor(left));
 }

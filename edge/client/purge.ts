@@ -19,6 +19,7 @@ export async function remotePurge(
     method: "POST",
     path: withQuery("/v1/purge", rangeQuery(keys)),
     lane: laneOf(keys.from),
+    others: [{ key: keys.from, end: keys.to }],
     result: (result) => ({
       position: textOf(result, "position"),
       groups: result["groups"] as string[],

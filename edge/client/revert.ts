@@ -25,6 +25,7 @@ export async function remoteRevert(
         item: null,
         bytes: 0,
         lane: laneOf(keys.from),
+        others: [{ key: keys.from, end: keys.to }],
         writes: !dryRun,
         // A step may have written nothing, which `inSteps` knows better than the transport.
         settings: carrying(callOf(options), new Effects()),

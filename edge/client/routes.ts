@@ -20,6 +20,7 @@ const versionMs = 2_000;
 
 /** A group, as far as the client knows it. */
 export interface Shard {
+  /** Empty if its calls keep their own. */
   readonly lane: string;
   /** The names of its replicas. */
   replicas: readonly string[];
@@ -44,6 +45,8 @@ export class Routes {
   readonly #logs = new Map<string, Shard>();
   /** By group name, oldest first. */
   readonly #shards = new Map<string, Shard>();
+  /** Of the group that last took part in a write for several, in order of preference. */
+  readonly #followers: Shard = { lane: "", replicas: [], node: null, chosenAt: 0 };
   #version = 0;
   #versionUntil = 0;
 
@@ -62,6 +65,14 @@ export class Routes {
       : undefined;
     if (shard === undefined || others === undefined) return shard;
     return others.every((other) => this.shardOf(other) === shard) ? shard : undefined;
+  }
+
+  /** Undefined unless hints put the subject in several groups, and name a follower that the client can use. */
+  followersFor(subject: Subject): Shard | undefined {
+    const { key, log, others = [] } = subject;
+    if (this.loop.readsLocally || this.nodeOf(this.#followers) === this.#options.nodes.current) return;
+    const first = this.shardOf({ key, log });
+    return others.some((other) => this.shardOf(other) !== first) ? this.#followers : undefined;
   }
 
   nodeOf(shard: Shard | undefined): Node {
@@ -84,8 +95,9 @@ export class Routes {
       if (hint.version !== this.#version) {
         [this.#version, this.#versionUntil] = [hint.version, now + versionMs];
       }
-      if (hint.coordinator === undefined) this.#add(hint);
-      else this.loop.onHint(hint.coordinator, now);
+      if (hint.coordinator !== undefined) this.loop.onHint(hint.coordinator, now);
+      else if (hint.followers === undefined) this.#add(hint);
+      else this.#choose(Object.assign(this.#followers, { replicas: hint.followers }));
     }
   }
 
@@ -105,7 +117,10 @@ export class Routes {
     const { nodes, nodes: { current } } = this.#options;
     const replicas = nodes.neighbours().filter(({ name }) => name !== null && shard.replicas.includes(name));
     shard.chosenAt = nodes.changes;
-    if (replicas.includes(current)) shard.node = current;
+    if (shard === this.#followers) {
+      const usable = replicas.filter((node) => node !== current && node.rank <= current.rank);
+      shard.node = shard.replicas.flatMap((name) => usable.filter((node) => node.name === name))[0] ?? null;
+    } else if (replicas.includes(current)) shard.node = current;
     else if (shard.node === null || !replicas.includes(shard.node)) shard.node = preferred(replicas) ?? null;
     if (shard.node !== null) shard.node.isChosen = true;
   }

@@ -1,11 +1,10 @@
 /**
  * Decides when a call is sent, and with which others. Calls that are made in the same tick share a batch; a lone call is
  * sent as an ordinary request. Each keeps its own result, timeout, signal and retries. Batched calls share one timer.
- * Requests to one node are sent in the order of their calls, unless a lane is full. Calls for a busy node may wait for
- * those of later ticks: see gathering.ts.
+ * Requests to one node are sent in the order of their calls, unless a lane is full or a call waits for another node.
+ * Calls for a busy node may wait for those of later ticks: see gathering.ts.
  */
 import { CarillonError } from "../../core/errors.ts";
-import { errorFrom } from "../../core/reasons.ts";
 import { effectsOf } from "../../services/call/effects.ts";
 import { type Sent, sentNow } from "../../services/call/idempotency/resends.ts";
 import { cancelled, closed, errorOfProblem, NoResponse } from "../requests/failure.ts";
@@ -13,10 +12,12 @@ import type { Send } from "../requests/send.ts";
 import type { Timers } from "../util/timer.ts";
 import { Attempts, type Source } from "./attempts.ts";
 import { type BatchFailure, checkBatches, failureBy, ResultSizes, sendBatch, stopBatches } from "./batch.ts";
+import { Busy } from "./busy.ts";
 import { type Call, type CallSettings, type FullAnswer, type Operation, timeoutOf } from "./call.ts";
 import type { Closing } from "./closing.ts";
 import { currentContext } from "./context.ts";
 import { graceFor } from "./deadline.ts";
+import { Detours } from "./detours.ts";
 import { Gathering, isSimple } from "./gathering.ts";
 import { asDocument, type Document, malformed, resultIn } from "./items.ts";
 import { type Lane, Lanes } from "./lanes.ts";
@@ -63,6 +64,8 @@ export class Scheduler {
   readonly #pending = new Set<Pending>();
   readonly #lanes: Lanes<Pending>;
   readonly #pipelines = new Pipelines<Pending>();
+  /** Null if the client does not route. */
+  readonly #detours: Detours | null;
   /** The lanes in which calls wait. */
   readonly #full = new Set<Lane<Pending>>();
   /** The calls that wait for the check of their node. */
@@ -71,16 +74,17 @@ export class Scheduler {
   readonly #gathering: Gathering;
   /** The calls of this tick, after those that wait for a larger batch. */
   #ready: Pending[] = [];
-  readonly #refused: Pending["reject"][] = [];
   #isFlushing = false;
   #timerAt = Infinity;
   #cancelTimer = (): void => {};
   readonly #resultSizes = new ResultSizes();
-  #refusal: { readonly error: CarillonError; readonly until: number } | null = null;
+  readonly #busy: Busy;
 
   constructor(options: SchedulerOptions) {
     this.#clock = options.nodes.platform.clock;
     this.#options = options;
+    this.#busy = new Busy(this.#clock, this.#pending);
+    this.#detours = options.routes && new Detours(this.#enqueue);
     this.#lanes = new Lanes(options.backsOff);
     this.#gathering = new Gathering(this.#clock, () => this.#flushSoon());
   }
@@ -96,19 +100,22 @@ export class Scheduler {
       if (!mayShare && this.#gathering.hasWaiting) this.#flush(false);
       const now = this.#clock.mono();
       routes?.loop.onCall(operation, closing.isIdle, now);
-      const shard = routes?.shardOf(operation);
+      const detour = this.#detours?.allows(operation) ? routes!.followersFor(operation) : undefined;
+      const isBehind = this.#detours?.mustWait(operation) === true;
+      const shard = detour ?? routes?.shardOf(operation);
       const name = routes !== null && operation.writes ? operation.key ?? operation.log : undefined;
-      const pipeline = name === undefined ? null : this.#pipelines.enter(name, shard?.lane ?? operation.lane);
-      const lane = this.#lanes.enter(pipeline?.lane ?? shard?.lane ?? operation.lane, now);
+      const pipeline = name === undefined ? null : this.#pipelines.enter(name, shard?.lane || operation.lane);
+      const lane = this.#lanes.enter(pipeline?.lane ?? (shard?.lane || operation.lane), now);
       const { backlog, throttle } = lane;
       const waits = operation.isUrgent !== true && (backlog.length > 0 || !throttle.hasRoom);
-      if (waits && backlog.isTooLong(timeoutMs, now, throttle.share / slotMs)) {
+      const waitedMs = now - (backlog.oldest?.sentAt ?? now);
+      if (waits && backlog.isTooLong(timeoutMs, now, throttle.share / slotMs, waitedMs)) {
         this.#lanes.leave(lane);
         if (pipeline !== null) this.#pipelines.leave(pipeline, false);
-        return this.#refuse(reject);
+        return this.#busy.refuse(reject);
       }
-      // Writes that have just left the pipeline go first.
-      const isNow = !waits && !mayShare && (pipeline === null || this.#ready.length === 0);
+      // Writes that have just stopped waiting go first.
+      const isNow = !waits && !isBehind && !mayShare && (routes === null || this.#ready.length === 0);
       const call: Pending = {
         operation,
         resolve: resolve as (value: unknown) => void,
@@ -135,15 +142,13 @@ export class Scheduler {
         call.onAbort = () => this.#fail(call, cancelled(outcomeOf(call), signal.reason)),
       );
       if (this.#pending.add(call).size === 1) closing.add(this.#onClose);
-      if (!waits && !isNow) return this.#makeReady(call);
-      if (isNow) {
-        if (this.#route(call, now) !== null) this.#sendAlone(call);
-        else call.inContext = currentContext();
-        return;
-      }
-      backlog.push(call, now);
-      this.#full.add(lane);
-      this.#wakeAt(Math.min(call.dueAt, now + slotMs / 4));
+      this.#detours?.enter(call, detour !== undefined, isBehind);
+      if (detour !== undefined) this.#wakeAt(now + holdMs);
+      if (isBehind) this.#wakeAt(call.dueAt);
+      else if (waits) this.#enqueue(call);
+      else if (!isNow) this.#makeReady(call);
+      else if (this.#route(call, now) !== null) this.#sendAlone(call);
+      else call.inContext = currentContext();
     });
   }
 
@@ -172,14 +177,14 @@ export class Scheduler {
     }
   };
 
-  /** Waits until the caller has a handler: on Node, rejecting a promise without one costs more than the rest of the call. */
-  #refuse(reject: Pending["reject"]): void {
-    if (this.#refused.push(reject) > 1) return;
-    queueMicrotask(() => {
-      const error = this.#overloaded(this.#clock.mono());
-      for (const reject of this.#refused.splice(0)) reject(error);
-    });
-  }
+  readonly #enqueue = (call: Pending): void => {
+    const { lane } = call;
+    if (lane.backlog.length === 0 && lane.throttle.hasRoom) return this.#makeReady(call);
+    const now = this.#clock.mono();
+    lane.backlog.push(call, now);
+    this.#full.add(lane);
+    this.#wakeAt(Math.min(call.dueAt, now + slotMs / 4));
+  };
 
   #makeReady(call: Pending): void {
     call.state = "ready";
@@ -207,7 +212,7 @@ export class Scheduler {
         const call = lane.backlog.shift();
         if (call.state !== "waiting") continue;
         if (call.dueAt > now) this.#makeReady(call);
-        else this.#fail(call, this.#overloaded(now));
+        else this.#fail(call, this.#busy.error(now));
       }
       if (lane.backlog.length === 0) this.#full.delete(lane);
     }
@@ -466,7 +471,7 @@ export class Scheduler {
     if (next instanceof CarillonError) return this.#fail(call, next);
     const now = this.#clock.mono();
     if (next === 0 && now < call.endsAt) return this.#makeReady(call);
-    this.#release(call);
+    // It keeps its slot. A refusal is quick, so the whole backlog would otherwise pass through that slot, and be refused.
     call.state = "paused";
     this.#wakeAt(call.dueAt = Math.min(now + next, call.endsAt));
   }
@@ -480,7 +485,8 @@ export class Scheduler {
 
   #poll(): void {
     const now = this.#clock.mono();
-    let next = this.#timerAt = Infinity;
+    this.#timerAt = Infinity;
+    let next = this.#detours?.poll(now) ?? Infinity;
     for (const [node, calls] of this.#held) {
       if (!calls.some(({ state, dueAt }) => state === "held" && dueAt <= now)) continue;
       stopBatches(this.#clock, node, false);
@@ -496,7 +502,7 @@ export class Scheduler {
   }
 
   #onDue(call: Pending, now: number): void {
-    if (call.state === "waiting") return this.#fail(call, this.#overloaded(now));
+    if (call.state === "waiting") return this.#fail(call, this.#busy.error(now));
     if (call.state === "behind") return this.#resume(call.pipeline!);
     const node = call.batch?.node ?? call.attempts!.node;
     if (now >= call.endsAt) {
@@ -504,12 +510,23 @@ export class Scheduler {
       if (call.batch !== null) this.#options.nodes.timedOut(node, call.sentAt, call.endsAt - call.sentAt);
       return this.#fail(call, call.attempts?.ended(error) ?? error);
     }
-    if (call.state === "paused") return this.#makeReady(call);
+    if (call.state === "paused") return this.#endPause(call, now);
     const shareMs = Math.ceil(call.timeoutMs / this.#options.nodes.shares);
     const error = new NoResponse(node.url, shareMs, call.operation.writes ? "unknown" : "none");
     const { sent } = call.batch!;
     this.#abandon(call);
     this.#retry(call, node, error, "connection", sent);
+  }
+
+  /** Refused calls that all returned at once would be refused again, and each time lower the limit. */
+  #endPause(call: Pending, now: number): void {
+    const { lane, attempts, operation } = call;
+    call.dueAt = call.endsAt - call.timeoutMs / 4;
+    const mayWait = call.dueAt > now && !attempts!.mayHaveApplied && operation.isUrgent !== true;
+    if (!mayWait || lane.throttle.hasRoom) return this.#makeReady(call);
+    call.state = "waiting";
+    lane.backlog.unshift(call, now);
+    this.#full.add(lane);
   }
 
   #succeed(call: Pending, value: unknown): void {
@@ -532,6 +549,7 @@ export class Scheduler {
       if (call.operation.writes) this.#options.routes?.loop.onWritten();
       this.#lanes.leave(lane);
       if (pipeline !== null && this.#pipelines.leave(pipeline, node !== null)) this.#resume(pipeline);
+      this.#detours?.leave(call);
     }
     this.#release(call);
     if (this.#pending.size > 0) return;
@@ -569,19 +587,5 @@ export class Scheduler {
     if (batch === null) return;
     call.batch = batch.calls[call.index] = null;
     if (--batch.open === 0 && batch.isAbandoned) batch.controller.abort();
-  }
-
-  /** An error costs more than a call, and an overloaded client refuses many. */
-  #overloaded(now: number): CarillonError {
-    if (this.#refusal === null || now > this.#refusal.until) {
-      const error = errorFrom("overloaded", {
-        kind: "client-busy",
-        action: "send this request in time",
-        text: `${this.#pending.size} calls of this client are waiting for the cluster`,
-        remark: "; nothing was sent, so reduce the load, or retry later",
-      }, { retryable: true, retryAfterMs: 1_000 });
-      this.#refusal = { error, until: now + pollMs };
-    }
-    return this.#refusal.error;
   }
 }

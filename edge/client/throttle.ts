@@ -6,16 +6,16 @@
 const inFlightFirst = 256;
 const inFlightMin = 16;
 /** Half of what a node admits. */
-const inFlightMax = 1_024;
+export const inFlightMax = 1_024;
 const decrease = 0.7;
 /** Per successful call. */
-const increase = 1 / 32;
+const increase = 1 / 16;
 /** After this long without a refusal, the limit doubles with every round trip again. */
 const calmMs = 5_000;
 
 /** Enough to retry all calls in flight once. */
 const retriesMax = 1_024;
-const retriesPerSuccess = 0.1;
+const retriesPerSuccess = 0.25;
 
 /** What the lanes of a client have in flight together, and how many of them have calls. */
 export interface Load {
@@ -46,7 +46,10 @@ export class Throttle {
   }
 
   get hasRoom(): boolean {
-    return this.#load.inFlight < this.limit || this.#inFlight < this.share;
+    const { inFlight, lanes } = this.#load;
+    // A lane whose limit has fallen would otherwise starve beside one that keeps their node full.
+    const isMinor = this.#inFlight < inFlight / Math.max(8, 2 * lanes);
+    return inFlight < this.limit || this.#inFlight < this.share || isMinor;
   }
 
   count(calls: 1 | -1): void {

@@ -38,6 +38,7 @@ import { Discovery } from "./discovery.ts";
 import { Liveness } from "./liveness.ts";
 import { Nearest } from "./nearest.ts";
 import { type Node, Nodes } from "./nodes.ts";
+import { leftMs } from "./pending.ts";
 import { Routes } from "./routes.ts";
 import { Scheduler } from "./scheduler.ts";
 import { Throttle } from "./throttle.ts";
@@ -93,6 +94,8 @@ interface Attempt {
   source: Source;
   /** See `Resends.token`. */
   readonly resend: string | undefined;
+  /** When the call times out. */
+  readonly endsAt: number;
   /** Whether a long poll ends when the client leaves this node. */
   readonly mayMove: boolean;
   /** That has happened. */
@@ -430,6 +433,7 @@ export class Transport {
         node,
         source: "node",
         resend: attempts.resends?.token,
+        endsAt,
         mayMove: moves < nodes.all.length,
       };
       try {
@@ -469,8 +473,10 @@ export class Transport {
     const { method, path, body, idempotencyKey, timeoutMs = defaultTimeoutMs, waitMs = 0 } = call;
     const nodes = !writes(call) || idempotencyKey !== undefined ? this.#nodes.shares : 1;
     const share = nodes === 1 ? null : new Share(deadline, nodes, waitMs, wholeWaitMs);
+    // A node that waited longer than the client would leave the outcome of a retry unknown.
+    const nodeMs = leftMs({ timeoutMs, endsAt: attempt.endsAt - waitMs }, this.clock.mono());
     const headers: Record<string, string> = {
-      "carillon-timeout": `${Math.ceil(timeoutMs / nodes)}ms`,
+      "carillon-timeout": `${Math.ceil(Math.min(timeoutMs / nodes, nodeMs))}ms`,
       ...call.headers,
     };
     this.#routes?.loop.onRequest(path);

@@ -4,7 +4,7 @@ import { formatPosition, type Position } from "../../core/position.ts";
 import type { CallOptions, IdempotentOptions, TxnOutcome, TxnResult } from "../../services/api.ts";
 import type { SnapshotRequest, TakenSnapshot } from "../../services/dispatch/gather/snapshot.ts";
 import { widestServiceLimits } from "../../services/limits.ts";
-import { isOnLog } from "../../services/machines/txn/kinds.ts";
+import { isMessage, isOnLog } from "../../services/machines/txn/kinds.ts";
 import { binaryString } from "../../services/memory/bytes.ts";
 import type { Content } from "../../services/memory/content.ts";
 import { carillonOperations } from "../../services/operations/carillon.ts";
@@ -20,6 +20,7 @@ import {
 import { decodeCbor, encodeCbor } from "../codec/cbor.ts";
 import { boundsData, keyed } from "../formats/bounds.ts";
 import { batchItem } from "./batch_item.ts";
+import type { Subject } from "./call.ts";
 import {
   asDocument,
   countedIn,
@@ -55,15 +56,23 @@ export class RemoteTransaction extends Steps {
     });
     const [isReading, isWriting] = [reads(steps), writes(steps)];
     const batched = batchItem(carillonOperations.commit, bodyOf(({ type, bytes }) => ({ type, bytes })), {});
-    const [first, ...others] = steps.map((step) => isOnLog(step) ? { log: step.key } : { key: step.key });
+    const onData = steps.filter((step) => !isMessage(step));
+    const [first, ...others] = onData.map(subjectOf);
     return this.#transport.run<TxnResult>({
       ...first,
       others,
+      // A message has to keep its order with the client's other messages.
+      mayDetour: isWriting && onData.length === steps.length,
+      hasMessage: onData.length < steps.length,
       verb: batched.verb,
       // A batch limits the size of its results, which it cannot do after a write.
       item: isReading && isWriting ? null : batched.item,
       bytes: batched.bytes,
-      lane: laneOfAll(steps.map((step) => isOnLog(step) ? laneOfLog(step.key) : laneOf(step.key))),
+      lane: laneOfAll(
+        steps.flatMap((step) =>
+          isMessage(step) ? step.groups : isOnLog(step) ? laneOfLog(step.key) : laneOf(step.key)
+        ),
+      ),
       writes: isWriting,
       settings: isReading ? callOf(options) : writeOf(options),
       fromResult: (result) => resultOf(operations, result),
@@ -98,6 +107,13 @@ export async function takeSnapshot(
   const included = documentsOf(document, "included")
     .map((range) => ({ from: bound(range, "start"), to: bound(range, "end") || null }));
   return { position: textOf(document, "position"), included };
+}
+
+function subjectOf(step: Step): Subject {
+  const { key } = step;
+  if (isOnLog(step)) return { log: key };
+  const { to } = rangeOf(step);
+  return to === `${key}\0` ? { key } : { key, end: to };
 }
 
 function resultOf(operations: readonly Step[], document: Document): TxnResult {
@@ -169,6 +185,8 @@ function stepData(step: Step, contentData: ContentData): Document {
     }
     case "cancel":
       return { cancel: step.key, id: step.id };
+    case "multicast":
+      return { multicast: [...step.groups], ...contentData(step.content) };
     case "done":
       return { done: step.job, log: step.key, consumer: step.consumer };
     case "list":
@@ -213,6 +231,8 @@ function outcomeOf({ kind }: Step, result: Document): TxnOutcome {
     case "append":
     case "enqueue":
       return { kind: "append", offset: numberOf(result, "offset") };
+    case "multicast":
+      return { kind };
     case "get":
       return { kind, entry: result.entry === null ? null : entryOfDocument(asDocument(result.entry)) };
     case "list":

@@ -26,7 +26,7 @@ export class WriteLoop {
   #hintedAt = -Infinity;
   #writtenAt = 0;
   /** Its `local` reads show its own writes only while it stays at one node. */
-  #readsLocally = false;
+  readsLocally = false;
 
   constructor(nodes: Nodes) {
     this.#nodes = nodes;
@@ -34,8 +34,8 @@ export class WriteLoop {
 
   /** Before the call is routed. `isAlone`: the client has no other, and no stream, which would stay behind. */
   onCall({ writes, item }: Operation<unknown>, isAlone: boolean, now: number): void {
-    this.#readsLocally ||= (item?.consistency ?? "linearizable") !== "linearizable";
-    if (!isAlone || this.#readsLocally || now > this.#writtenAt + gapMsMax) this.#writes = 0;
+    this.readsLocally ||= (item?.consistency ?? "linearizable") !== "linearizable";
+    if (!isAlone || this.readsLocally || now > this.#writtenAt + gapMsMax) this.#writes = 0;
     this.#isDue = writes && ++this.#writes % loopWrites === 0;
     if (this.#isDue) {
       // A slow writer begins a new loop each time, which no node confirms.
@@ -48,7 +48,7 @@ export class WriteLoop {
     const nodes = this.#nodes;
     if (nodes.followed !== nodes.current || isHinted) return;
     // A read without an item may be the first `local` one. For those, the other replicas need time to apply the last write.
-    const mayBeLocal = this.#readsLocally || !writes && item === null;
+    const mayBeLocal = this.readsLocally || !writes && item === null;
     if (mayBeLocal && (!isAlone || now < this.#writtenAt + staysMs)) return;
     this.#use(preferred(nodes.neighbours()) ?? nodes.current);
     nodes.followed = null;
@@ -60,7 +60,7 @@ export class WriteLoop {
   }
 
   onRequest(path: string): void {
-    this.#readsLocally ||= /[?&](consistency=(local|session)|local=)/.test(path);
+    this.readsLocally ||= /[?&](consistency=(local|session)|local=)/.test(path);
   }
 
   /** The value of `Carillon-Hints` if the next request should ask for the coordinator, and otherwise null. */

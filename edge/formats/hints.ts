@@ -26,6 +26,8 @@ export interface Hint {
   readonly logs: readonly string[];
   /** Only in response to `loopRequest`, in a hint without ranges and logs. */
   readonly coordinator?: string;
+  /** Only in response to a write for several groups, in such a hint: the other replicas, in order of preference. */
+  readonly followers?: readonly string[];
 }
 
 /** The beginning of a hint. Any number of `rangeField` and `logField` follow it. */
@@ -47,6 +49,10 @@ export function coordinatorField(name: string): string {
   return field("coordinator", name);
 }
 
+export function followerFields(names: readonly string[]): string {
+  return names.map((name) => field("follower", name)).join("");
+}
+
 /** Leaves out whatever it cannot read, since a missing hint only costs a forward. */
 export function parseHints(header: string): Hint[] {
   if (header.length > hintsBytesMax) return [];
@@ -62,6 +68,7 @@ export function parseHints(header: string): Hint[] {
       ranges: fields.getAll("range").flatMap(parseRange),
       logs: fields.getAll("log"),
       ...fields.has("coordinator") && { coordinator: fields.get("coordinator")! },
+      ...fields.has("follower") && { followers: fields.getAll("follower") },
     };
   });
 }

@@ -177,6 +177,12 @@ const verbs: Readonly<Record<string, Verb>> = {
     fields: ["id"],
     add: (txn, _, item) => (txn as JobTxn).cancel(item.text("cancel"), item.text("id")),
   },
+  multicast: {
+    example: '{"multicast":["GROUP"],"text":"VALUE"}',
+    fields: [],
+    hasValue: true,
+    add: (txn, _, item) => txn.multicast(item.texts("multicast"), item.value()),
+  },
   get: {
     example: '{"get":"KEY"}',
     fields: [],
@@ -192,7 +198,9 @@ const verbs: Readonly<Record<string, Verb>> = {
 /** By the field that names an operation. */
 const verbOfField: ReadonlyMap<string, string> = new Map(
   Object.keys(verbs).flatMap((verb) =>
-    (verb === "append" || verb === "cancel" ? [verb] : [verb, `${verb}64`]).map((name) => [name, verb])
+    (["append", "cancel", "multicast"].includes(verb) ? [verb] : [verb, `${verb}64`]).map((
+      name,
+    ) => [name, verb])
   ),
 );
 
@@ -213,7 +221,7 @@ function addOperation(txn: Txn, item: Item): void {
   }
   const { fields, hasValue, add } = verbs[verb]!;
   item.refuseOthers(verb, fields, hasValue);
-  add(txn, verb === "deleteRange" ? "" : item.key(verb), item);
+  add(txn, verb === "deleteRange" || verb === "multicast" ? "" : item.key(verb), item);
 }
 
 /** A check has the version of its key, or a value; or a range and a position; or a job. */
@@ -393,6 +401,13 @@ class Item {
     return typeof value === "string" ? value : this.#refuse(name, "text");
   }
 
+  texts(name: string): string[] {
+    const value = this.get(name);
+    return Array.isArray(value) && value.every((one) => typeof one === "string")
+      ? value
+      : this.#refuse(name, "a list of names");
+  }
+
   flag(name: string): boolean {
     const value = this.has(name) ? this.get(name) : false;
     return typeof value === "boolean" ? value : this.#refuse(name, "true or false");
@@ -458,7 +473,9 @@ function jsonItem(json: Uint8Array, part: Span, what: string, nested: readonly s
     const { key, from, to } = field;
     if (key in fields) throw badRequest(`Cannot use field ${quote(key)} of ${what}: it is given twice`);
     if (nested.includes(key) && isObject(json, field)) fields[key] = jsonItem(json, field, what);
-    // Stored as it was sent, so numbers keep all digits.
+    else if (key === "multicast" && isArray(json, field)) {
+      fields[key] = Array.from(spansOf(json, field), (one) => textAt(json, one));
+    } // Stored as it was sent, so numbers keep all digits.
     else fields[key] = key === "json" ? json.subarray(from, to) : scalarAt(json, field);
   }
   return new Item(what, fields, jsonValue);

@@ -232,6 +232,7 @@ function checkedTxn(txn: api.Txn): api.NewTxn {
     min: (...args: unknown[]) => add(steps.min, args),
     max: (...args: unknown[]) => add(steps.max, args),
     append: (...args: unknown[]) => add(steps.append, args),
+    multicast: (...args: unknown[]) => add(steps.multicast, args),
     cancel: (...args: unknown[]) => add(steps.cancel, args),
     done: (...args) => add(steps.done, args),
     delete: (...args: unknown[]) => add(steps.delete, args),
@@ -275,6 +276,7 @@ function checkedTransaction(tx: api.Transaction): api.JobTransaction {
     add: write(steps.add),
     increment: write(steps.increment),
     append: write(steps.append),
+    multicast: write(steps.multicast),
     cancel: write(steps.cancel),
     done: write(steps.done),
   };

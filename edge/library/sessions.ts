@@ -2,6 +2,7 @@
  * Sessions, for an embedded node and for the client (docs/design/reads.md). A session is the latest position in the results of its
  * calls. Its reads pass that on in the option `session`, which services/call/reads/freshness.ts serves.
  */
+import { CarillonError } from "../../core/errors.ts";
 import { formatPosition, start } from "../../core/position.ts";
 import type * as api from "../../services/api.ts";
 import type { ClientOrder } from "../../services/call/ordering/client_order.ts";
@@ -130,14 +131,20 @@ class State {
 
   /** Orders a write after the session's earlier calls, which another process may have made. */
   write<T>(start: () => Promise<T>, options: api.CallOptions | undefined): Promise<T> {
-    if (this.#given === empty) return start().then(this.observe);
+    if (this.#given === empty) return start().then(this.observe, this.#failed);
     const { callers = oneCaller, clientOrder } = this.#calls;
     const following = clientOrder?.followSession(
       parseAfter(this.#given),
       () => options?.timeoutMs ?? Infinity,
     );
-    return (following?.then(start) ?? callers.inSession(this.#given, start)).then(this.observe);
+    return (following?.then(start) ?? callers.inSession(this.#given, start)).then(this.observe, this.#failed);
   }
+
+  /** A write that was applied without its results has its position in the error. */
+  readonly #failed = (error: unknown): never => {
+    if (error instanceof CarillonError && error.outcome === "applied") this.observe(error.facts);
+    throw error;
+  };
 
   readonly observe = <T>(result: T): T => {
     if (Array.isArray(result)) result.forEach(this.observe);

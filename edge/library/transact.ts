@@ -336,6 +336,11 @@ class Run implements api.JobTransaction, Scope {
     this.#writes.other({ addTo: this.#try((txn) => txn.append(...args)) });
   }
 
+  multicast(groups: readonly string[], value: api.Value): void {
+    this.#try((txn) => txn.multicast(groups, value));
+    this.#writes.multicast(groups, value);
+  }
+
   cancel(log: string, id: string): void {
     this.#writes.other({ addTo: this.#try((txn) => (txn as api.JobTxn).cancel(log, id)) });
   }
@@ -369,7 +374,10 @@ class Run implements api.JobTransaction, Scope {
     if (!isAbandoned) this.#state = "over";
     if (this.#refusal !== null) throw this.#refusal;
     if (isAbandoned) return "done";
-    return this.#failedReads.has(thrown) && this.#lost === null ? "done" : await this.#validate();
+    if (!this.#failedReads.has(thrown) || this.#lost !== null) return await this.#validate();
+    if (!hasCode(thrown, "no-quorum", "unreachable") || this.#checks.length === 0) return "done";
+    // The anchor's group may know of an earlier call. Further fences would add up over an outage, and each delays the commit.
+    return await this.#fence() === "repeated" ? "repeated" : "done";
   }
 
   /** The transaction may have been applied for another job, and this one would then be delivered until it is a dead letter. */
@@ -426,6 +434,13 @@ class Run implements api.JobTransaction, Scope {
         if (this.#keys.isGiven && error.code === "key-reused") {
           if (error.facts["replayed"] === true) return "repeated";
           if (error.outcome === "none") throw this.#keys.undecided(error);
+        }
+        // A lost group has the rest of the result, which is not needed here. But a strict call must wait for that group.
+        const { position, replayed } = error.facts as Partial<api.TxnResult>;
+        if (error.code === "no-quorum" && position !== undefined && !this.#deadline.isStrict) {
+          const known = { position, ...replayed && { replayed } };
+          if (error.outcome === "applied") return { ok: true, results: [], ...known };
+          if (replayed && this.#keys.isGiven) return { ok: false, failed: [], ...known };
         }
         // Another call with this key is in progress. A fence writes nothing, so its own outcome is `none` even then.
         isDoubtful ||= error.outcome === "unknown" || error.code === "in-progress";

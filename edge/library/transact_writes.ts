@@ -78,6 +78,12 @@ export class Writes {
     this.other({ addTo });
   }
 
+  /** The function may change its arguments before the commit. */
+  multicast([...groups]: readonly string[], value: api.Value): void {
+    const content = encodeValue(value, cbor);
+    this.other({ addTo: (txn) => txn.multicast(groups, content) });
+  }
+
   other(other: Other): void {
     this.#all.set(other, deleted);
   }

@@ -307,6 +307,11 @@ export class RunningNode {
   async transferLeadership(): Promise<void> {
     const { runtime: { clock }, self, topology } = this.#options;
     if (this.#host.stopped) return;
+    this.#host.submit({ kind: "stopping" });
+    // The commands that wait for an entry need a moment to leave.
+    if (this.view().groups.some(({ pendingCommands }) => pendingCommands > 0)) {
+      await new Promise<void>((resolve) => clock.wakeAt(clock.now().mono + transferPollMs, resolve));
+    }
     if (this.#isLeaseHolder()) await this.#releaseLeases();
     const mine = this.wholeView().groups.filter(({ group, coordinates }) =>
       coordinates !== 0 && hasGroup(topology, group) && groupById(topology, group).members.length > 1
@@ -339,7 +344,6 @@ export class RunningNode {
   async #releaseLeases(): Promise<void> {
     const { clock } = this.#options.runtime;
     const end = this.#releasedBy ??= clock.now().mono + releaseMs;
-    this.#host.submit({ kind: "stopping" });
     await until(clock, this.#host, transferPollMs, () => clock.now().mono >= end || !this.#isAwaited());
   }
 

@@ -102,6 +102,9 @@ export interface QueuePage {
   readonly cursor: string | null;
   /** The groups that did not respond, and whose queues are missing. */
   readonly unavailable: readonly string[];
-  /** Present if no quorum has confirmed the node's list of logs in time. The queues of recently created logs may then be missing. */
+  /**
+   * Present if no quorum has confirmed the node's list of logs in time, or if a log is blocked. Recently created logs, or the
+   * latest writes to that log, may then be missing.
+   */
   readonly unconfirmed?: true;
 }

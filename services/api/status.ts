@@ -45,10 +45,10 @@ export interface Wait {
   readonly forMs: number;
 }
 
-/** Commands of a group that cannot be executed until other groups vote on them, or on earlier commands. */
+/** Commands of a group that cannot be executed until other groups respond about them, or about earlier commands. */
 export interface Blocked {
   readonly group: string;
-  /** The groups whose commit votes are missing, or the group itself if it cannot log a decision. */
+  /** The groups that do not respond, or the group itself if it cannot log a decision. */
   readonly by: readonly string[];
   /** When the oldest blocked command was ordered, in Unix milliseconds. */
   readonly sinceMs: number;

@@ -45,6 +45,11 @@ export interface Txn<Results extends Outcomes = Outcomes> {
   max: Adds<this, [key: Key, value: number | bigint], "number">;
   /** Appends a record to a log, which must exist. A delay begins at the commit. */
   append: Adds<this, [log: string, value: Value, options?: JobOptions], "append">;
+  /**
+   * Sends a message to these groups, which take part in the transaction. Their listeners receive it once, at the transaction's
+   * position, and only if that commits. A transaction has at most one message, and no group of it may span others.
+   */
+  multicast: Adds<this, [groups: readonly string[], value: Value], "multicast">;
   /** Reads an entry, including the effects of earlier operations in this transaction. */
   get: Adds<this, [key: Key], "get">;
   /** Reads the entries with this key prefix: at most `limit` (default 100, at most 1 000). */
@@ -76,6 +81,8 @@ export interface Transaction {
   /** It conflicts with no other write, unless the function reads the key. */
   increment(key: Key, by?: number | bigint, options?: Expiring): void;
   append(log: string, value: Value, options?: JobOptions): void;
+  /** Sends a message with the commit, like `Txn.multicast`. A run may call this once. */
+  multicast(groups: readonly string[], value: Value): void;
 }
 
 /** The `tx` of the handle that `open` returns. It is apart from `Transaction`, so that programs' own implementations of that stay valid. */
@@ -209,5 +216,6 @@ export type TxnOutcome =
   /** The entry's new value, and its expiry time if it has a TTL. */
   | { readonly kind: "number"; readonly value: number; readonly expiresAtMs?: number }
   | { readonly kind: "append"; readonly offset: number }
+  | { readonly kind: "multicast" }
   | { readonly kind: "get"; readonly entry: Entry | null }
   | { readonly kind: "list"; readonly entries: readonly Entry[] };

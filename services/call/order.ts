@@ -1,15 +1,16 @@
 /** Proposes a command, and returns its result once a local replica has applied it, or all its groups have voted. */
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
-import { reworded } from "../../core/reasons.ts";
+import { reasonOf, reworded } from "../../core/reasons.ts";
 import type { IdempotentOptions } from "../api.ts";
 import type { Context } from "./context.ts";
 import { type Effects, effectsOf, withOutcome } from "./effects.ts";
 import { inProgress, parseScopedKey } from "./idempotency/idempotency.ts";
-import { refuseBlocked, until } from "./reads/blocked.ts";
+import { blockerOf, refuseBlocked, until } from "./reads/blocked.ts";
+import type { Claim } from "../machines/parking/claims.ts";
 import type { Parked } from "../machines/parking/parked.ts";
 import { KeyInUse } from "../machines/parking/errors.ts";
-import { keyedBit, stamp, withKey } from "../machines/command.ts";
+import { fingerprintOf, headerBytes, keyedBit, stamp, txnService, withKey } from "../machines/command.ts";
 import type { BadRequest, Reply } from "../machines/machine.ts";
 import { timerOf } from "../phases.ts";
 import { asFirstAttempt, firstSince, lacksBound } from "./idempotency/first_attempt.ts";
@@ -19,6 +20,8 @@ import { inTurn } from "./memory/parked_turn.ts";
 import { type Elsewhere, sendOnBalance } from "./quotas/shards.ts";
 import { resendsOf } from "./idempotency/resends.ts";
 import { resentSince } from "./idempotency/resent_since.ts";
+import { askSurvivors } from "./reads/survivors.ts";
+import { inLine } from "./ordering/busy_keys.ts";
 import { checkStrict, passedByAll } from "./ordering/strict.ts";
 import { byTheRule } from "./ordering/synced.ts";
 import { changedNothing } from "./ordering/writes.ts";
@@ -35,10 +38,12 @@ export interface Command {
   readonly bytes: Uint8Array;
   /** What one of `groups` gets instead of `bytes`, so that its log holds no data of the others. */
   readonly partOf?: ((group: GroupId) => Uint8Array) | undefined;
+  /** The result of a group's part, if it follows from the request and from whether the command has committed. */
+  readonly implied?: (group: GroupId, isCommitted: boolean) => object | undefined;
   /** About how many keys and logs it holds while it is parked. */
   readonly claims?: number;
-  /** Its one group treats it as a multi-group command. This node then needs no replica of it. */
-  readonly hasCommitVotes?: boolean;
+  /** Even one group treats it as a multi-group command, so that it expires. This node then needs no replica of it. */
+  readonly isReadLock?: boolean;
   /** The bytes that identify the request under its idempotency key. Default: `bytes`. */
   readonly identity?: Uint8Array;
   /** A full node must allow it, because it completes a call: it settles a job, or sets up a new log. */
@@ -151,6 +156,17 @@ async function sendOnce<T>(context: Context, command: Command, parts: number): P
       // This node cannot see when other groups release the key. The attempt that has just failed holds it in some.
       if (isRemote(context, command)) await pause(context, command, waitMs);
     }
+  } catch (error) {
+    // A replica of the lost group in another region still has the first attempt parked.
+    const isOutage = error instanceof CarillonError && error.code === "no-quorum" &&
+      (error.outcome === "none" || reasonOf(error)?.kind === "blocked");
+    if (!isOutage || parts === 1 || !isMultiGroup(command) || !context.upgraded.isFinished) throw error;
+    return await askSurvivors(
+      context,
+      command,
+      { key, fingerprint: fingerprintOf(service, identity) },
+      error,
+    ) as T;
   } finally {
     context.running.delete(name);
   }
@@ -169,7 +185,7 @@ function pause({ requests, after }: Context, { what, options }: Command, ms: num
  */
 function keyFreed(
   context: Context,
-  { what, options, service, group, groups }: Command,
+  { what, options, service, group, groups, bytes }: Command,
   key: string,
 ): Promise<void> | null {
   const holder = (): Parked | undefined => {
@@ -178,12 +194,26 @@ function keyFreed(
       if (parked !== undefined) return parked;
     }
   };
-  return until(context, options, what, holder)?.catch((error: CarillonError) => {
+  const claims = (): readonly Claim[] =>
+    (groups ?? [group]).flatMap((id) => {
+      const replica = context.replicas.replicaOf(id, service);
+      return replica?.parking.claimsOf(service, replica.applied, bytes, headerBytes) ?? [];
+    });
+  return until(context, options, what, holder, claims)?.catch((error: CarillonError) => {
     throw withOutcome(error, "unknown");
   }) ?? null;
 }
 
 function send<T>(context: Context, command: Command, parts: number): Promise<T> {
+  if (!isMultiGroup(command)) return sendPaced(context, command, parts);
+  const replies = command.service % keyedBit === txnService
+    ? inLine(context, command, (command) => sendPaced<T>(context, command, parts))
+    : sendPaced<T>(context, command, parts);
+  timerOf(command.options)?.stepAside(replies);
+  return replies;
+}
+
+function sendPaced<T>(context: Context, command: Command, parts: number): Promise<T> {
   const { claims = 0, isAdmitted } = command;
   return (claims > fewClaims || context.keySpace.isShort && !isAdmitted) && isMultiGroup(command)
     ? inTurn(context, command, (command) => sendChecked<T>(context, command, parts))
@@ -206,10 +236,14 @@ function sendFitting<T>(context: Context, command: Command, parts: number): Prom
 }
 
 function sendAdmitted<T>(context: Context, command: Command, parts: number): Promise<T> {
-  const { what, options, service, group, groups, awaited, bytes, partOf, elsewhere } = command;
+  const { what, options, service, group, groups, awaited, bytes } = command;
   const { orderer, limits, outages, requests, commit, restoreGate } = context;
   let end = null as (() => void) | null;
-  const replies = requests.ask<T>({ what, options, write: true, parts }, function start(request): void {
+  const cause = commit.isParking || isMultiGroup(command)
+    ? () => blockerOf(context, groups ?? [group], service, bytes)
+    : undefined;
+  const call = { what, options, write: true, parts, cause };
+  const replies = requests.ask<T>(call, function start(request): void {
     if (restoreGate.isActive) restoreGate.check([...groups ?? [group], ...awaited ?? []], what);
     if (!isRemote(context, command)) {
       if (outages.holds(group, request, what, start)) return;
@@ -220,7 +254,7 @@ function sendAdmitted<T>(context: Context, command: Command, parts: number): Pro
     }
     const timeoutMs = options?.timeoutMs ?? limits.timeoutMs;
     if (isMultiGroup(command)) {
-      end = commit.propose({ request, what, service, timeoutMs, groups: groups!, bytes, partOf, elsewhere });
+      end = commit.propose({ ...command, request, timeoutMs, groups: groups! });
     } else {
       const refused = (error: CarillonError): void =>
         requests.fail(request, error.code === "timeout" ? reworded(error, { action: what() }) : error);
@@ -233,8 +267,8 @@ function sendAdmitted<T>(context: Context, command: Command, parts: number): Pro
   return replies;
 }
 
-function isMultiGroup({ groups, hasCommitVotes }: Command): boolean {
-  return hasCommitVotes === true || groups !== undefined && groups.length > 1;
+function isMultiGroup({ groups, isReadLock }: Command): boolean {
+  return isReadLock === true || groups !== undefined && groups.length > 1;
 }
 
 /** Whether other nodes will propose some of its parts. They then report outages, too. */

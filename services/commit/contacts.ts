@@ -13,11 +13,15 @@ import {
   originNode,
   type Stamp,
 } from "../../core/ids.ts";
+import { mark } from "../../core/mark.ts";
+import { tickMicros } from "../../core/multi_group.ts";
 import { errorFrom } from "../../core/reasons.ts";
-import { groupById, groupName, hasGroup } from "../../core/topology.ts";
+import { groupById, groupName, hasGroup, type Topology } from "../../core/topology.ts";
 import type { Orderer } from "../replica/orderer.ts";
 import { anyIncarnation, type Courier } from "./courier.ts";
 import type { GroupState, Response } from "./notes.ts";
+import { periodOf } from "./pacer.ts";
+import { isRegional } from "./regions.ts";
 
 export const probeMs: Millis = 250;
 /** Probing stops this long after the last command. The next one then takes an extra round trip. */
@@ -28,6 +32,8 @@ const unavailableMs: Millis = 1_750;
 const rttMsMax: Millis = 1_000;
 /** A round trip that exceeds the last one by more than this may have been a stall. */
 export const stallMs: Millis = 500;
+/** A group counts as saturated for this long after its delegate has said so, so that the delegate does not alternate. */
+const saturatedMs: Millis = 5_000;
 const marginMin: Micros = 500;
 const marginMax: Micros = 50_000;
 
@@ -42,6 +48,9 @@ export interface Contact {
   /** Null while no replica is known to be able to propose. */
   delegate: Origin | null;
   coordinator: NodeId;
+  /** How long the delegate's steps queue, and when it was last saturated. */
+  queuedMs: Millis;
+  saturatedMs: Millis;
   /** When the request was sent that the delegate has answered last. */
   sentMs: Millis;
   rttMs: Millis;
@@ -59,6 +68,8 @@ export interface Contact {
   silentMs: Millis;
   /** All replicas have been probed since the last interval began. */
   isSearching: boolean;
+  /** Since when only a response of the group's acceptors counts; Infinity if any replica's does. */
+  suspectedMs: Millis;
 }
 
 export class Contacts {
@@ -89,6 +100,8 @@ export class Contacts {
       contact = {
         delegate: null,
         coordinator: 0,
+        queuedMs: 0,
+        saturatedMs: -Infinity,
         sentMs: -Infinity,
         rttMs: 0,
         slowSinceMs: null,
@@ -99,6 +112,7 @@ export class Contacts {
         idleMs: 0,
         silentMs: 0,
         isSearching: false,
+        suspectedMs: Infinity,
       };
       this.#contacts.set(group, contact);
       this.#cancel ??= this.#options.after(probeMs, this.#probe);
@@ -142,9 +156,15 @@ export class Contacts {
     });
   }
 
-  onState(from: Origin, { group, sentMs, timing, missing }: Response & { readonly kind: "state" }): void {
+  onState(from: Origin, state: Response & { readonly kind: "state" }): void {
+    const { group, sentMs, timing, missing, queuedMs = 0 } = state;
     const contact = this.#contacts.get(group);
     if (contact === undefined) return;
+    if (contact.suspectedMs < Infinity && timing !== null) {
+      const { topology } = this.#options.orderer;
+      if (sentMs < contact.suspectedMs || !represents(topology, originNode(from), group)) return;
+      contact.suspectedMs = Infinity;
+    }
     const isDelegate = originNode(from) === originNode(contact.delegate ?? 0);
     if (isDelegate && sentMs < contact.sentMs) return;
     if (timing === null) {
@@ -157,11 +177,17 @@ export class Contacts {
     }
     // The response to a delayed copy of a request would overstate the distance.
     if (from === contact.delegate && sentMs === contact.sentMs) return;
-    // The first replica to respond is the nearest, but the coordinator saves a hop.
-    if (!isDelegate && originNode(from) !== timing.coordinator && this.#isFresh(contact)) return;
+    const isPreferred = originNode(from) === this.#preferred(group, contact, timing.coordinator);
+    if (!isDelegate && !isPreferred && this.#isFresh(contact)) return;
     if (this.#mayBeStalled(contact, sentMs)) return;
     const rttMs = Math.min(this.#now() - sentMs, rttMsMax);
-    Object.assign(contact, { ...timing, delegate: from, sentMs, rttMs, missing: [], emptied: [] });
+    Object.assign(contact, { ...timing, delegate: from, sentMs, rttMs, missing: [], emptied: [], queuedMs });
+    MARK: mark?.(
+      "commit: a follower relieves a saturated coordinator",
+      isPreferred && originNode(from) !== timing.coordinator,
+      group,
+    );
+    if (periodOf(queuedMs) > tickMicros) contact.saturatedMs = this.#now();
     if (this.#isFresh(contact)) contact.silentMs = 0;
   }
 
@@ -172,6 +198,22 @@ export class Contacts {
   onMissReported(group: GroupId, from: Origin, sentMs: Millis): void {
     const contact = this.of(group);
     if (from !== contact.delegate && contact.sentMs < sentMs) contact.delegate = null;
+  }
+
+  /**
+   * The group has not voted on an attempt that is void by now. If it can send but not receive, its replicas in
+   * other regions see nothing wrong.
+   */
+  suspect(group: GroupId): void {
+    const contact = this.of(group);
+    const { delegate } = contact;
+    if (delegate === null || represents(this.#options.orderer.topology, originNode(delegate), group)) return;
+    // The calls have waited long enough, but a probe must have time to return.
+    Object.assign(contact, {
+      delegate: null,
+      suspectedMs: this.#now(),
+      silentMs: unavailableMs - 3 * probeMs,
+    });
   }
 
   /** The margin grows in steps, so that a one-off pause does not delay later commands. `late`: Infinity if not known. */
@@ -201,14 +243,26 @@ export class Contacts {
     return true;
   }
 
+  /** The first replica to respond is the nearest, but the coordinator saves a hop. A saturated one leaves the work to a follower. */
+  #preferred(group: GroupId, { saturatedMs: sinceMs }: Contact, coordinator: NodeId): NodeId {
+    if (this.#now() - sinceMs > saturatedMs) return coordinator;
+    const { topology } = this.#options.orderer;
+    if (!isRegional(topology, group)) return coordinator;
+    const { learners, proposers, acceptors } = groupById(topology, group);
+    const isAble = (node: NodeId): boolean => proposers.includes(node) && acceptors.includes(node);
+    return learners.findLast((node) => node !== coordinator && isAble(node)) ?? coordinator;
+  }
+
   #useLocal(group: GroupId, contact: Contact): boolean {
-    const { timing } = this.#options.localState(group);
+    if (contact.suspectedMs < Infinity) return false;
+    const { timing, queuedMs = 0 } = this.#options.localState(group);
     const delegate = this.#options.orderer.origin;
     if (timing === null) {
       if (contact.delegate === delegate) contact.delegate = null;
       return false;
     }
-    Object.assign(contact, { ...timing, delegate, sentMs: this.#now(), rttMs: 0, missing: [], silentMs: 0 });
+    const sentMs = this.#now();
+    Object.assign(contact, { ...timing, delegate, sentMs, rttMs: 0, missing: [], silentMs: 0, queuedMs });
     return true;
   }
 
@@ -234,7 +288,7 @@ export class Contacts {
       if (contact.idleMs > idleMs) this.#contacts.delete(group);
       else if (this.#useLocal(group, contact)) continue;
       else if (this.#isFresh(contact)) {
-        const wanted = [originNode(contact.delegate!), contact.coordinator];
+        const wanted = [originNode(contact.delegate!), this.#preferred(group, contact, contact.coordinator)];
         this.#send(group, this.replicasOf(group).filter((node) => wanted.includes(node)));
       } else {
         contact.silentMs += probeMs;
@@ -249,15 +303,23 @@ export class Contacts {
   }
 }
 
+/** Whether a response of the node shows that the group is reachable. A replica in another region outlives its group. */
+export function represents(topology: Topology, node: NodeId, group: GroupId): boolean {
+  if (!hasGroup(topology, group)) return false;
+  const { acceptors, learners } = groupById(topology, group);
+  return acceptors.includes(node) || !acceptors.some((one) => learners.includes(one));
+}
+
 /**
  * The earliest timestamp that the group would keep for a part that is sent at `nowMs`. The last response includes the
  * way to the group and the offset of its clock, so neither has to be known. `isDirect`: no delegate has to receive it.
  */
 export function earliestAt(
-  { earliest, sentMs, rttMs, margin }: Contact,
+  { earliest, sentMs, rttMs, margin, queuedMs }: Contact,
   nowMs: Millis,
   isDirect: boolean,
 ): Stamp {
   if (isDirect) return Math.ceil(earliest + margin);
-  return Math.ceil(earliest + (nowMs - sentMs + rttMs / 50) * 1_000 + marginMin + margin);
+  // A step queues on its way to the coordinator, as the part will, and again with its votes.
+  return Math.ceil(earliest + (nowMs - sentMs + rttMs / 50 + queuedMs / 2) * 1_000 + marginMin + margin);
 }

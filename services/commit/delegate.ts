@@ -11,14 +11,15 @@ import { comparePositions } from "../../core/position.ts";
 import { groupById, hasGroup } from "../../core/topology.ts";
 import { multicastService } from "../machines/command.ts";
 import { type GroupVote, nameOf } from "../machines/parking/parked.ts";
-import type { MultiGroupId } from "../machines/parking/parking.ts";
+import type { MultiGroupId, Parking } from "../machines/parking/parking.ts";
 import type { Orderer } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Replicas } from "../replica/replicas.ts";
 import type { Requests } from "../replica/requests.ts";
 import type { Resolver } from "./resolver.ts";
 import type { Courier } from "./courier.ts";
-import { failureOf, type GroupState, positionOf, type Request } from "./notes.ts";
+import { failureOf, type GroupState, type Logged, positionOf, type Request } from "./notes.ts";
+import type { Pacer } from "./pacer.ts";
 import { type Result, Results } from "./results.ts";
 
 export interface DelegateOptions {
@@ -27,7 +28,8 @@ export interface DelegateOptions {
   readonly after: (ms: number, callback: () => void) => () => void;
   readonly requests: Pick<Requests, "closed">;
   readonly replicas: Pick<Replicas, "replicaOf">;
-  readonly resolver: Pick<Resolver, "announceAbsent">;
+  readonly resolver: Pick<Resolver, "announceAbsent" | "onPart">;
+  readonly pacer: Pick<Pacer, "queuedMs">;
   /**
    * Why a part must not be ordered in the replica's group; null if it may. With a promise this attempt is not ordered, and
    * the entry node makes another unless the promise gives an error.
@@ -69,7 +71,8 @@ export class Delegate {
     const isAble = learners.includes(self) && proposers.includes(self) && !requests.closed &&
       !orderer.isLeftBehind(group) && orderer.laggingGroups()?.has(group) !== true;
     const timing = isAble ? orderer.multiGroup.timing(group) : null;
-    return { timing, missing: timing === null ? orderer.outage(group)?.missing ?? [] : [] };
+    const missing = timing === null ? orderer.outage(group)?.missing ?? [] : [];
+    return { timing, missing, queuedMs: this.#options.pacer.queuedMs };
   }
 
   receive(from: Origin, request: Request): void {
@@ -95,6 +98,14 @@ export class Delegate {
     void vote.loaded?.then((loaded) => this.#sendVote(Object.assign(result, { vote: loaded })));
   }
 
+  /** `isExpected`: it is the outcome that follows from all groups' being prepared, which they report themselves. */
+  onLogged(command: MultiGroupId, group: GroupId, step: Logged, isExpected: boolean): void {
+    const result = this.#results.of(this.#options.replicas.replicaOf(group, command.service)!, command);
+    if (result.logged === step) return;
+    result.logged = step;
+    if (result.isAsked && !isExpected) this.#sendLogged(result);
+  }
+
   /** A copy that the network has delayed says nothing about the distance. */
   #isCopy(origin: Origin, { group, groups, at }: Request & { readonly kind: "part" }): boolean {
     return this.#results.find(group, { position: positionOf(at, groups), origin })?.isProposedHere === true;
@@ -112,7 +123,9 @@ export class Delegate {
     MARK: mark?.("commit: a part arrives twice or after its result", !isFirst, group);
     if (!isFirst) return this.#awaitPosition(results);
     for (const result of results) {
-      Object.assign(result, { isProposedHere: true, late: Math.max(0, (timing?.earliest ?? 0) - at) });
+      result.isProposedHere = true;
+      result.late = Math.max(0, (timing?.earliest ?? 0) - at);
+      if (part.delegates !== undefined) this.#options.resolver.onPart(result.command, part.delegates);
     }
     if (timing === null) return results.forEach((result) => this.#sendMissed(result));
     const payloads = part.payloads.map((payload, index) => {
@@ -157,7 +170,9 @@ export class Delegate {
     const replica = this.#healthy(query.group, query.service);
     if (replica === undefined) return;
     const result = this.#resultOf(replica, from, query, query.stamp);
-    if (result.vote !== null) this.#sendVote(result);
+    this.#sendLogged(result);
+    if (query.hasVote) result.asker = null;
+    else if (result.vote !== null) this.#sendVote(result);
     // A wait in a group without a coordinator would only keep heartbeats frequent.
     else if (this.#options.orderer.multiGroup.timing(query.group) !== null) this.#awaitPosition([result]);
   }
@@ -170,7 +185,7 @@ export class Delegate {
   ): Result {
     const id = { position: positionOf(stamp, groups), origin };
     const result = this.#results.of(replica, { ...id, name: nameOf(id), service, participants: groups });
-    result.asker = origin;
+    [result.asker, result.isAsked] = [origin, true];
     return result;
   }
 
@@ -212,6 +227,18 @@ export class Delegate {
     this.#options.resolver.announceAbsent(group, command);
   }
 
+  /** A replica that has restarted has only what its state shows. */
+  #sendLogged({ replica: { home: group, parking }, command, logged }: Result): void {
+    const step = logged ?? loggedIn(parking, command.name);
+    if (step === null) return;
+    this.#options.courier.send(command.origin, {
+      kind: "logged",
+      group,
+      step,
+      stamps: [command.position.major],
+    });
+  }
+
   #sendVote(result: Result): void {
     const { courier, orderer } = this.#options;
     const { asker } = result;
@@ -238,6 +265,17 @@ export class Delegate {
     const replica = this.#options.replicas.replicaOf(group, service);
     return replica?.withheld === null && !replica.isLost ? replica : undefined;
   }
+}
+
+/** Null if the group has neither prepared nor ended the command, or does not remember it. */
+export function loggedIn(parking: Parking, name: string): Logged | null {
+  const parked = parking.find(name);
+  if (parked === undefined) {
+    const kept = parking.commits.get(name);
+    return kept === undefined ? null : kept.isAbort ? "abort" : "commit";
+  }
+  if (!parked.prepares || parked.outcome === null && parked.stage.result === null) return null;
+  return parked.outcome === "superseded" ? "void" : parked.outcome ?? "prepared";
 }
 
 /** A transaction's result, once the values that it reads have come from the disk. */

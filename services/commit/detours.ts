@@ -6,9 +6,11 @@
  *   from the relay: 29 u8 · sender u16 · the note
  */
 import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
+import { groupsBytes, readGroups, writeGroups } from "../machines/parking/command.ts";
 import { Reader, Writer } from "../memory/bytes.ts";
 import type { Orderer } from "../replica/orderer.ts";
-import { type Between, groupsBytes, readGroups, writeGroups } from "./vote_notes.ts";
+import type { Courier } from "./courier.ts";
+import type { Between } from "./vote_notes.ts";
 
 const [toRelay, fromRelay] = [28, 29];
 /** A group whose nodes have sent nothing directly for this long may be cut off from this node. */
@@ -22,13 +24,19 @@ export interface Sender {
 
 export class Detours {
   readonly #orderer: Orderer;
+  readonly #courier: Pick<Courier, "tell">;
   readonly #heardMs = new Map<GroupId, Millis>();
   /** The node through which each silent group was last heard. */
   readonly #relays = new Map<GroupId, NodeId>();
   #searches = 0;
 
-  constructor(orderer: Orderer, receive: (sender: Sender, bytes: Uint8Array) => void) {
+  constructor(
+    orderer: Orderer,
+    courier: Pick<Courier, "tell">,
+    receive: (sender: Sender, bytes: Uint8Array) => void,
+  ) {
     this.#orderer = orderer;
+    this.#courier = courier;
     orderer.listen((from, bytes) => {
       if (bytes[0] === toRelay) return this.#forward(from, bytes);
       if (bytes[0] !== fromRelay) return receive({ node: from, relay: null }, bytes);
@@ -46,7 +54,7 @@ export class Detours {
 
   /** Sends directly, and also through the relay if the group has one. `nodes` are replicas of it. */
   send(group: GroupId, nodes: readonly NodeId[], bytes: Uint8Array): void {
-    this.#orderer.tell(nodes, bytes);
+    this.#courier.tell(nodes, bytes);
     const relay = this.#relays.get(group);
     if (relay !== undefined) this.#sendThrough([relay], nodes, bytes);
   }
@@ -66,7 +74,7 @@ export class Detours {
   }
 
   reply({ node, relay }: Sender, bytes: Uint8Array): void {
-    if (relay === null) this.#orderer.tell([node], bytes);
+    if (relay === null) this.#courier.tell([node], bytes);
     else this.#sendThrough([relay], [node], bytes);
   }
 

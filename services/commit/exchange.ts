@@ -1,38 +1,53 @@
 /**
- * Exchanges commit votes with other nodes. One replica announces its group's votes to the replicas of the other
- * participants, and to followers: nodes whose commands have predecessors in the group. An overdue vote is queried.
+ * Exchanges commit votes with other nodes. One replica announces its group's votes to the other participants, and to followers:
+ * nodes whose commands have predecessors in the group. An overdue vote is queried.
+ *
+ * Of a regional group, only the command's delegate gets them, and the other replicas learn from their log. But while commands
+ * name predecessors, all get them: each link of a chain whose delegates differ would wait for an entry.
  */
 import { type GroupId, type Millis, type NodeId, originNode } from "../../core/ids.ts";
+import { mark } from "../../core/mark.ts";
 import { groupById, hasGroup } from "../../core/topology.ts";
 import type { Parked } from "../machines/parking/parked.ts";
 import type { MultiGroupId } from "../machines/parking/parking.ts";
 import type { Orderer } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Replicas } from "../replica/replicas.ts";
+import type { Courier } from "./courier.ts";
 import { Detours, type Sender } from "./detours.ts";
 import { type Fence, fenceOf } from "./fence.ts";
 import type { LocalVotes } from "./local_votes.ts";
 import { GroupProgress, type ProgressOptions } from "./progress.ts";
+import { isRegional } from "./regions.ts";
 import type { Stalls } from "./stalls.ts";
 import { decodeNote, encodeNote, type Note, type Reported } from "./vote_notes.ts";
-import { hasVoted, isFinal, type VoteStatus } from "./votes.ts";
+import { type Asked, finalRank, isFinal, rankOf, type VoteStatus } from "./votes.ts";
 
 /** The maximum number of items in one command or note. */
 export const itemsMax = 1_000;
 /** A follower gets a group's votes for this long, and asks again after half of it. */
 const followMs: Millis = 2_000;
+/** All replicas of a group get the votes for this long after one between the two groups has named predecessors. */
+const chainedMs: Millis = 1_000;
+/** For a vote whose receivers can tell when its predecessors are ready. */
+const sharedRank = finalRank - 0.5;
 
 export interface ExchangeOptions extends Pick<ProgressOptions, "readSynced"> {
   readonly orderer: Orderer;
   readonly replicas: Pick<Replicas, "ofUsers">;
+  readonly courier: Pick<Courier, "tell" | "flush">;
   readonly local: LocalVotes;
-  readonly stalls: Pick<Stalls, "causesAt">;
+  readonly stalls: Pick<Stalls, "causesAt" | "heard">;
   readonly commitsKept: number;
   readonly onVote: (group: GroupId, reported: Reported) => void;
 }
 
+/** One for each participant; null if the votes go to all replicas. */
+export type Delegates = readonly NodeId[] | null;
+
 interface Announcement extends Reported {
   readonly participants: readonly GroupId[];
+  readonly delegates: Delegates;
 }
 
 export class Exchange {
@@ -46,12 +61,18 @@ export class Exchange {
   readonly #followers = new Map<GroupId, Map<NodeId, Millis>>();
   /** When this node has last asked to follow each group. */
   readonly #followed = new Map<GroupId, Millis>();
+  /** When a vote from or to each group has last named predecessors. */
+  readonly #chainedMs = new Map<GroupId, Millis>();
   #isClosed = false;
 
   constructor(options: ExchangeOptions) {
     this.#options = options;
     this.#fence = fenceOf(options.orderer);
-    this.#detours = new Detours(options.orderer, (sender, bytes) => this.#onNote(sender, bytes));
+    this.#detours = new Detours(
+      options.orderer,
+      options.courier,
+      (sender, bytes) => this.#onNote(sender, bytes),
+    );
     this.progress = new GroupProgress({
       ...options,
       ask: (nodes, note) => this.#detours.send(note.group, nodes, encodeNote(note)),
@@ -63,28 +84,29 @@ export class Exchange {
   }
 
   /**
-   * Announces the vote once it is certain. The receivers know its predecessors if those address them too. Otherwise it is
-   * announced again when they are ready, so that nothing depends on following.
+   * Announces the vote once it is certain, and then each stage. The receivers can tell when its predecessors are ready if
+   * those have the same groups. Otherwise it is announced again when they are ready or void, since a further group may be lost.
    */
-  announceVote(group: GroupId, parked: Parked): void {
-    const { participants, announced } = parked;
-    if (announced === "all" || participants.length === 1) return;
+  announceVote(group: GroupId, parked: Parked, delegates: Delegates): void {
+    const { participants, announced, prepares, outcome } = parked;
+    if (announced >= sharedRank && (!prepares || outcome !== null) || participants.length === 1) return;
     const status = this.#options.local.statusOf(group, parked, 0);
-    if (!isFinal(status) && (!hasVoted(status) || announced === "vote")) return;
-    const isShared = (earlier: MultiGroupId): boolean =>
-      participants.every((id) => earlier.participants.includes(id));
-    parked.announced = (status.predecessors ?? []).every(isShared) ? "all" : "vote";
-    this.announce(group, parked, status);
+    const rank = rankOf(status);
+    if (rank <= announced || rank === finalRank && announced === sharedRank) return;
+    const isShared = (earlier: MultiGroupId): boolean => `${earlier.participants}` === `${participants}`;
+    parked.announced = rank < finalRank && status.predecessors!.every(isShared) ? sharedRank : rank;
+    this.announce(group, parked, status, delegates);
   }
 
-  announce(group: GroupId, { position, origin, participants }: MultiGroupId, status: VoteStatus): void {
-    const announcement = { position, origin, participants, status };
+  announce(group: GroupId, command: MultiGroupId & Asked, status: VoteStatus, delegates: Delegates): void {
+    const { position, origin, participants, prepares } = command;
+    const announcement = { position, origin, participants, prepares, status, delegates };
     if (!this.#announcements.get(group)?.push(announcement)) this.#announcements.set(group, [announcement]);
   }
 
-  /** Sends the announcements, in one note for each pair of groups. */
+  /** Sends the announcements, in one note for each pair of groups and receiver. */
   flush(): void {
-    const { orderer, orderer: { topology, self } } = this.#options;
+    const { courier, orderer: { topology, self } } = this.#options;
     for (const [group, all] of this.#announcements) {
       if (!hasGroup(topology, group)) continue;
       const askers = new Set<GroupId>();
@@ -96,13 +118,25 @@ export class Exchange {
         const informed = statuses.some(({ status }) => status.kind === "absent")
           ? [self]
           : groupById(topology, group).learners;
-        const nodes = groupById(topology, asker).learners.filter((node) => !informed.includes(node));
-        if (nodes.length === 0) continue;
-        sendVotes(asker, group, statuses, (note) => this.#detours.send(asker, nodes, encodeNote(note)));
+        const { learners } = groupById(topology, asker);
+        const isChained = this.#isChained(asker, statuses);
+        const receiverOf = ({ delegates, participants }: Announcement): NodeId | undefined =>
+          isChained || !isRegional(topology, asker) ? undefined : delegates?.[participants.indexOf(asker)];
+        for (const [receiver, some] of Map.groupBy(statuses, receiverOf)) {
+          const nodes = learners.filter((node) => node === (receiver ?? node) && !informed.includes(node));
+          if (nodes.length === 0) continue;
+          MARK: mark?.(
+            "commit: votes go only to a delegate",
+            receiver !== undefined && learners.length > 1,
+            group,
+          );
+          sendVotes(asker, group, some, (note) => this.#detours.send(asker, nodes, encodeNote(note)));
+        }
       }
       const followers = this.#followersOf(group);
-      if (followers.length > 0) sendVotes(0, group, all, (note) => orderer.tell(followers, encodeNote(note)));
+      if (followers.length > 0) sendVotes(0, group, all, (note) => courier.tell(followers, encodeNote(note)));
     }
+    if (this.#announcements.size > 0) courier.flush();
     this.#announcements.clear();
   }
 
@@ -126,6 +160,13 @@ export class Exchange {
     this.#options.orderer.tell(this.#replicasOf(group), encodeNote({ kind: "follow", asker: 0, group }));
   }
 
+  /** To be called with all votes from or to the group. */
+  #isChained(group: GroupId, votes: readonly Reported[]): boolean {
+    const now = this.#now();
+    if (votes.some(({ status }) => status.predecessors !== undefined)) this.#chainedMs.set(group, now);
+    return now - (this.#chainedMs.get(group) ?? -Infinity) < chainedMs;
+  }
+
   #onNote(sender: Sender, bytes: Uint8Array): void {
     if (this.#isClosed) return;
     const note = decodeNote(bytes);
@@ -140,6 +181,9 @@ export class Exchange {
         return this.#onFollow(sender.node, note.group, reply);
       case "votes":
         if (this.#fence.excludes(note.group, sender.node)) return;
+        this.#options.stalls.heard(note.group, sender.node);
+        this.#isChained(note.group, note.statuses);
+        this.progress.onVotes(note.group, sender.node);
         return note.statuses.forEach((reported) => this.#options.onVote(note.group, reported));
       default:
         return this.progress.onNote(note, reply);
@@ -155,7 +199,8 @@ export class Exchange {
       const replica = local.healthy(group, service);
       if (status.kind === "unknown") {
         if (replica !== undefined) local.pass(replica, position);
-        return [];
+        // The asker can then tell a slow group from a lost one.
+        return command.prepares && replica !== undefined ? { position, origin, status } : [];
       }
       return {
         position,
@@ -181,7 +226,7 @@ export class Exchange {
         origin: parked.origin,
         status: local.statusOf(group, parked, 0),
       }));
-    sendVotes(0, group, statuses.filter(({ status }) => hasVoted(status)), reply);
+    sendVotes(0, group, statuses.filter(({ status }) => rankOf(status) > 0), reply);
   }
 
   #followersOf(group: GroupId): readonly NodeId[] {

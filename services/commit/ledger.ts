@@ -2,14 +2,14 @@
  * What this node knows of recent multi-group commands: the votes that other nodes have reported, and which commands are
  * ready. All of it stays true, so notes may be lost, repeated or reordered. What has been dropped is queried again.
  */
-import type { GroupId, Millis } from "../../core/ids.ts";
+import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import { type CommandId, nameOf } from "../machines/parking/parked.ts";
 import type { MultiGroupId } from "../machines/parking/parking.ts";
 import type { LocalVotes } from "./local_votes.ts";
-import { hasVoted, isFinal, unknown, type VoteStatus } from "./votes.ts";
+import { forgotten, hasVoted, isFinal, rankOf, unknown, type VoteStatus } from "./votes.ts";
 
 /** An entry is kept for one or two periods after its last use. A period ends early when it has this many. */
-const periodMs = 2_000;
+export const periodMs = 2_000;
 const entriesMax = 32_768;
 /** See `dropOldVotes`. */
 const oldVoteMs = 1_000;
@@ -28,6 +28,10 @@ export interface Entry extends MultiGroupId {
   /** Unknown, with no participants, until the command is parked here or named as a predecessor. */
   service: number;
   participants: readonly GroupId[];
+  /** False until the command is parked here. */
+  prepares: boolean;
+  /** One for each participant. Null unless this node is one of them. */
+  delegates: readonly NodeId[] | null;
   /** At most one for each group. */
   readonly reports: Report[];
   /** All its groups have voted, and all predecessors that they name are ready. */
@@ -55,11 +59,20 @@ export class Ledger {
   }
 
   /** Creates the entry if there is none. */
-  of(command: MultiGroupId): Entry {
+  of(command: MultiGroupId & { readonly prepares?: boolean }): Entry {
     const entry = this.#entry(command, command.name);
     entry.service = command.service;
     entry.participants = command.participants;
+    entry.prepares ||= command.prepares === true;
     return entry;
+  }
+
+  get isEmpty(): boolean {
+    return this.#current.size + this.#previous.size === 0;
+  }
+
+  has(name: string): boolean {
+    return this.#current.has(name) || this.#previous.has(name);
   }
 
   record(group: GroupId, command: CommandId, status: VoteStatus): Entry {
@@ -87,10 +100,12 @@ export class Ledger {
   /** The best that is known, from a replica of this node or from another node. `asker`: see `voteStatusOf`. */
   statusOf(group: GroupId, entry: Entry, asker: GroupId): VoteStatus {
     const local = this.#local;
+    if (entry.prepares && local.lost.includesAny([group])) return forgotten;
     if (local.isRemoved(group)) return local.lost.ofRemoved(group, local.healthy(asker, entry.service));
     const own = local.statusOf(group, entry, asker);
-    if (isFinal(own)) return own;
     const reported = this.reportOf(entry, group)?.status ?? own;
+    if (entry.prepares) return rankOf(reported) > rankOf(own) ? reported : own;
+    if (isFinal(own)) return own;
     const status = isFinal(reported) || !hasVoted(own) ? reported : own;
     // That group may have committed since, with a vote that only it has received from the lost one.
     return status.kind === "yes" && local.lost.includesAny(entry.participants) ? own : status;
@@ -123,7 +138,7 @@ export class Ledger {
 
   tick(ms: Millis): void {
     this.nowMs += ms;
-    if (this.nowMs - this.#rotatedMs >= periodMs) this.#rotate();
+    if (this.nowMs - this.#rotatedMs >= periodMs) this.rotate();
   }
 
   #entry({ position, origin }: CommandId, name: string): Entry {
@@ -135,22 +150,20 @@ export class Ledger {
       name,
       service: 0,
       participants: noGroups,
+      prepares: false,
+      delegates: null,
       reports: [],
       isReady: false,
       successors: null,
       isRefreshed: false,
       isQueued: false,
     };
-    if (this.#current.size >= entriesMax) this.#rotate();
+    if (this.#current.size >= entriesMax) this.rotate();
     this.#current.set(name, entry);
     return entry;
   }
 
-  #rotate(): void {
+  rotate(): void {
     [this.#previous, this.#current, this.#rotatedMs] = [this.#current, new Map(), this.nowMs];
   }
-}
-
-function rankOf(status: VoteStatus): number {
-  return isFinal(status) ? 2 : hasVoted(status) ? 1 : 0;
 }

@@ -1,11 +1,13 @@
 /** The vote statuses that this node's own replicas can give. */
 import { assert } from "../../core/assert.ts";
-import type { GroupId, Millis } from "../../core/ids.ts";
+import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import { comparePositions, latest, type Position, start } from "../../core/position.ts";
 import { groupById, hasGroup, nextGroupOf } from "../../core/topology.ts";
+import { multicastService } from "../machines/command.ts";
 import type { Orderer } from "../replica/orderer.ts";
 import type { Replica } from "../replica/replica.ts";
 import type { Replicas } from "../replica/replicas.ts";
+import { represents } from "./contacts.ts";
 import { LostGroups } from "./lost_groups.ts";
 import { type Asked, unknown, type VoteStatus, voteStatusOf } from "./votes.ts";
 
@@ -32,7 +34,7 @@ export class LocalVotes {
     const replica = this.healthy(group, command.service);
     if (replica === undefined) return unknown;
     const status = voteStatusOf(replica.parking, this.passed(replica), command, asker);
-    return status.kind === "yes" ? this.lost.revise(replica, command, status) : status;
+    return status.kind === "yes" && !command.prepares ? this.lost.revise(replica, command, status) : status;
   }
 
   /** A replica that is withheld may have diverged. */
@@ -49,6 +51,15 @@ export class LocalVotes {
   /** Also for a group in which this node has no role. */
   isLeaderless(group: GroupId): boolean {
     return hasGroup(this.#orderer.topology, group) && this.#orderer.coordinatorOf(group) === 0;
+  }
+
+  represents(node: NodeId, group: GroupId): boolean {
+    return represents(this.#orderer.topology, node, group);
+  }
+
+  /** By this node itself. */
+  isRepresented(group: GroupId): boolean {
+    return this.healthy(group, multicastService) !== undefined && this.represents(this.#orderer.self, group);
   }
 
   /** By the steady time. */

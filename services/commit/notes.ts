@@ -12,6 +12,7 @@ import type { Timing } from "../../core/group/parts.ts";
 import type { Position } from "../../core/position.ts";
 import type { GroupVote } from "../machines/parking/parked.ts";
 import { KeyInUse } from "../machines/parking/errors.ts";
+import type { Ending } from "../machines/parking/stage.ts";
 import { Reader, Writer } from "../memory/bytes.ts";
 
 /** A group as one of its replicas sees it. */
@@ -20,6 +21,8 @@ export interface GroupState {
   readonly timing: Timing | null;
   /** The acceptors that it cannot reach, if the others are no quorum. */
   readonly missing: readonly NodeId[];
+  /** See pacer.ts. */
+  readonly queuedMs?: Millis | undefined;
 }
 
 export interface Failure extends Omit<ErrorDetails, "cause"> {
@@ -40,6 +43,8 @@ export type Request =
       /** The proposed timestamp of the first command. */
       readonly at: Stamp;
       readonly payloads: readonly Uint8Array[];
+      /** One for each group, if the commands are prepared. They exchange the votes. */
+      readonly delegates?: readonly NodeId[];
       /** For each payload, or null: what its command changes in the region's other groups. */
       readonly elsewhere?: readonly unknown[];
     }
@@ -48,8 +53,13 @@ export type Request =
       readonly service: number;
       readonly groups: readonly GroupId[];
       readonly stamp: Stamp;
+      /** Only the group's steps are wanted. */
+      readonly hasVote?: boolean;
     }
   );
+
+/** What a group has logged about an attempt. */
+export type Logged = "prepared" | Ending;
 
 /** To the entry node. A timestamp identifies one attempt of one of its commands. */
 export type Response =
@@ -61,13 +71,15 @@ export type Response =
       readonly stamp: Stamp;
       readonly failure?: Failure;
     }
+    | { readonly kind: "logged"; readonly step: Logged; readonly stamps: Stamp[] }
     /** A vote with this many bytes of values follows. */
     | { readonly kind: "sending"; readonly stamp: Stamp; readonly bytes: number }
     /** The group will never vote on this attempt. Without a failure, another one may succeed. */
     | { readonly kind: "missed"; readonly stamp: Stamp; readonly late: Micros; readonly failure?: Failure }
   );
 
-export type Message = Request | Response;
+/** `awaited`: between the replicas of a group, see demand.ts. */
+export type Message = Request | Response | { readonly kind: "awaited"; readonly group: GroupId };
 
 export interface Head {
   readonly from: Origin;

@@ -10,6 +10,9 @@ import type { Replica } from "../replica/replica.ts";
 import type { LocalVotes } from "./local_votes.ts";
 import type { Note } from "./vote_notes.ts";
 
+/** So many queries go to the node that sends a group's votes, and share its stream. Further ones go to the replicas in turn. */
+const sharedQueries = 6;
+
 export interface ProgressOptions {
   readonly orderer: Orderer;
   /** From this number of stored commits on, a group is told which it may drop. */
@@ -26,8 +29,9 @@ export class GroupProgress {
   readonly #told = new Set<Replica>();
   /** Responses that have not been used, by asking group, asked group and service. */
   readonly #reported = new Map<string, Progress>();
-  /** The number of queries to each group. They go to its replicas in turn. */
+  /** The number of queries to each group since its last response. */
   readonly #queries = new Map<GroupId, number>();
+  readonly #senders = new Map<GroupId, NodeId>();
   /** The same key as `#reported`, for local replicas that need a sync. Null while the sync is pending. */
   readonly #synced = new Map<string, Progress | null>();
 
@@ -37,6 +41,10 @@ export class GroupProgress {
 
   tick(): void {
     this.#told.clear();
+  }
+
+  onVotes(group: GroupId, sender: NodeId): void {
+    this.#senders.set(group, sender);
   }
 
   /** What to add to the replica's next `resolve` command. */
@@ -64,6 +72,7 @@ export class GroupProgress {
   onNote(note: Note & { readonly kind: "progress-query" | "progress" }, reply: (note: Note) => void): void {
     const { asker, group } = note;
     if (note.kind === "progress") {
+      this.#queries.delete(group);
       return void this.#reported.set(`${asker} ${group} ${note.progress.service}`, note.progress);
     }
     const progress = this.#local(asker, group, note.service);
@@ -105,6 +114,9 @@ export class GroupProgress {
     if (nodes.length === 0) return undefined;
     const count = this.#queries.get(group) ?? 0;
     this.#queries.set(group, count + 1);
-    ask([nodes[count % nodes.length]!], { kind: "progress-query", asker, group, service });
+    const sender = count < sharedQueries
+      ? nodes.find((node) => node === this.#senders.get(group))
+      : undefined;
+    ask([sender ?? nodes[count % nodes.length]!], { kind: "progress-query", asker, group, service });
   }
 }

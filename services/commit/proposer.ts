@@ -1,13 +1,12 @@
 /**
  * The entry node's side of a multi-group command: chooses its timestamp, hands out the parts, and makes another attempt
- * if a group has missed it. A miss is always certain, so at most one attempt can commit.
+ * if a group has missed it, or has logged it as void. Both are certain, so at most one attempt can commit.
  *
  * An attempt is *direct* if this node can propose in all groups: its own replicas then report commit votes and misses.
  * Otherwise it is delegated. A part is never resent to a delegate. If its response is overdue, the group's replicas are
  * queried in turn.
  *
- * An idle route sends at once. A busy one sends once per tick, so that its commands share packets, entries and syncs.
- * If several are busy, the distant ones send less often (cadence.ts).
+ * An idle route sends at once. A busy one sends once per period, so that its commands share packets, entries and syncs (pacer.ts).
  *
  * This is the only proposer of such commands. The core cannot serve groups that it does not see, and a second proposer there
  * could choose the same timestamp.
@@ -26,21 +25,23 @@ import {
 import { defaultLimits } from "../../core/limits.ts";
 import { mark } from "../../core/mark.ts";
 import { tickMicros } from "../../core/multi_group.ts";
-import { errorFrom } from "../../core/reasons.ts";
 import { groupName, isOpen } from "../../core/topology.ts";
+import type { Ending } from "../machines/parking/stage.ts";
 import type { Requests } from "../replica/requests.ts";
 import { freesSpace } from "../summary.ts";
 import type { Tally } from "./tally.ts";
-import { periodOf, waitMsFor } from "./cadence.ts";
 import { type Contact, Contacts, type ContactsOptions, earliestAt, probeMs, stallMs } from "./contacts.ts";
-import { anyIncarnation } from "./courier.ts";
+import { beingRecovered, beingRemoved, ownDiskFull } from "./errors.ts";
 import { fenceOf } from "./fence.ts";
-import { errorOf, positionOf, type Response } from "./notes.ts";
+import { errorOf, type Logged, positionOf, type Response } from "./notes.ts";
+import { type Pacer, periodOf } from "./pacer.ts";
+import { type Expected, Queries, queryMsMax, reviewMs } from "./queries.ts";
 import { Timestamps } from "./timestamps.ts";
 
 export interface ProposerOptions extends ContactsOptions {
   readonly requests: Pick<Requests, "fail">;
-  readonly tally: Pick<Tally, "onCommitVote">;
+  readonly tally: Omit<Tally, "expect">;
+  readonly pacer: Pacer;
 }
 
 export interface Proposal {
@@ -52,6 +53,7 @@ export interface Proposal {
   readonly timeoutMs: Millis;
   /** In ascending order of groups. */
   readonly parts: ReadonlyMap<GroupId, Uint8Array>;
+  readonly prepares: boolean;
   /** Plain data for the delegate of each group; see `DelegateOptions.refusal`. */
   readonly elsewhere?: ReadonlyMap<GroupId, unknown> | undefined;
 }
@@ -68,8 +70,12 @@ interface Command extends Proposal {
 interface Attempt {
   readonly stamp: Stamp;
   readonly batch: Batch;
-  /** The groups that have not voted, and when to query them. Empty for a direct attempt. */
-  readonly open: Map<GroupId, { dueMs: Millis; queries: number }>;
+  /** Empty for a direct attempt. */
+  readonly open: Map<GroupId, Expected>;
+  readonly prepared: GroupId[];
+  /** Null until it is certain. */
+  ending: Ending | "result" | null;
+  endedMs: Millis;
 }
 
 /** The commands that a route sends together. Their groups log an entry for each lane that they take. */
@@ -92,8 +98,9 @@ interface Route {
   /** The limit on batches in flight. Misses halve it, because retries would sustain an overload. */
   allowed: number;
   halvedMs: Millis;
-  /** When it may send again while it is busy. */
-  nextTickMs: Millis;
+  sentMs: Millis;
+  /** Its last batch went to a distant delegate. */
+  isDistant: boolean;
   /** The last timestamp that it has proposed. */
   newest: Stamp;
   /** The commands whose request has not ended, and their size. They have the limits of one group's commands. */
@@ -103,7 +110,6 @@ interface Route {
 
 const { pendingCommands, pendingBytes } = defaultLimits;
 const tickMs: Millis = tickMicros / 1_000;
-const reviewMs: Millis = 50;
 /** With this many batches in flight, a route is busy. */
 const busyBatches = 2;
 /** Enough for a batch in every tick of a round trip to the other side of the world. */
@@ -116,7 +122,8 @@ const roomBytesMin = 1_500;
 const flightMs: Millis = 1_000;
 /** Added to the round trip, for a group's own work, before it is queried. */
 const orderingMs: Millis = 150;
-const queryMsMax: Millis = 1_000;
+/** A void attempt waits this long for its cause: a miss says how far to aim, and a refusal is the response. */
+const causeMs: Millis = 200;
 /** The slowest transfer that does not count as a stall, or cause another query. */
 const bytesPerMs = 500;
 const extraMin: Micros = 1_000;
@@ -125,27 +132,29 @@ const extraMax: Micros = 900_000;
 export class Proposer {
   readonly #options: ProposerOptions;
   readonly #contacts: Contacts;
+  readonly #queries: Queries;
   readonly #routes = new Map<string, Route>();
   /** Commands in flight, by the timestamp of their attempt. */
   readonly #sent = new Map<Stamp, Command>();
   readonly #timestamps = new Timestamps();
   #isFlushDue = false;
-  #cancelTick: (() => void) | null = null;
-  /** When that timer fires; Infinity without one. */
-  #tickDueMs: Millis = Infinity;
   #cancelReview: (() => void) | null = null;
   #isClosed = false;
 
   constructor(options: ProposerOptions) {
     this.#options = options;
     this.#contacts = new Contacts(options);
+    this.#queries = new Queries(this.#contacts, options.courier);
     options.orderer.multiGroup.onMiss((miss) => this.#onDirectMiss(miss));
     fenceOf(options.orderer).onRaised((groups) => this.#abandon(groups));
   }
 
+  get underWay(): number {
+    return this.#sent.size;
+  }
+
   close(): void {
     this.#isClosed = true;
-    this.#cancelTick?.();
     this.#cancelReview?.();
     this.#contacts.close();
   }
@@ -157,10 +166,7 @@ export class Proposer {
     const { orderer, requests } = this.#options;
     // Other nodes could order it, but a node with a full disk refuses every write that needs space.
     if (groups.some((group) => orderer.isLeftBehind(group)) && needsSpace(proposed)) {
-      const text = "the disk of this node is full";
-      const remark = "; nothing was written, so send the request to another node";
-      const retry = { retryable: true, retryAfterMs: 5_000 };
-      requests.fail(request, errorFrom("disk-full", { action: what(), text, remark }, retry));
+      requests.fail(request, ownDiskFull(what()));
       return () => {};
     }
     const name = `${service} ${groups}`;
@@ -172,7 +178,8 @@ export class Proposer {
         inFlight: new Set(),
         allowed: inFlightMax,
         halvedMs: -Infinity,
-        nextTickMs: -Infinity,
+        sentMs: -Infinity,
+        isDistant: false,
         newest: 0,
         commands: 0,
         bytes: 0,
@@ -204,10 +211,14 @@ export class Proposer {
       this.#contacts.onState(from, response);
       return this.#flushSoon();
     }
+    this.#queries.onResponse(from, this.#now());
+    if (response.kind === "logged") {
+      return response.stamps.forEach((stamp) => this.onLogged(response.group, stamp, response.step));
+    }
     const { group, stamp } = response;
     const command = this.#sent.get(stamp);
     const open = command?.attempt?.open.get(group);
-    if (command === undefined || open === undefined) return;
+    if (command === undefined || open === undefined || open.hasVote) return;
     if (response.kind === "missed") {
       const { late, failure } = response;
       this.#contacts.onMissReported(group, from, command.attempt!.batch.sentMs);
@@ -222,7 +233,8 @@ export class Proposer {
     const { isYes, reply, reads, conflictMs, failure } = response;
     const { request, route, attempt } = command;
     MARK: mark?.("commit: a delegate's vote has arrived", true, group);
-    attempt!.open.delete(group);
+    open.hasVote = true;
+    if (!command.prepares) attempt!.open.delete(group);
     this.#options.orderer.session.follow(stamp);
     const result = failure === undefined ? { reply: reply! } : { error: errorOf(failure) };
     this.#options.tally.onCommitVote(request, {
@@ -233,6 +245,19 @@ export class Proposer {
       conflictMs,
       ...result,
     });
+  }
+
+  onLogged(group: GroupId, stamp: Stamp, step: Logged): void {
+    const command = this.#sent.get(stamp);
+    if (command === undefined || !command.prepares) return;
+    const { request, route, attempt } = command;
+    if (step === "prepared") {
+      if (!attempt!.prepared.includes(group)) attempt!.prepared.push(group);
+      if (attempt!.prepared.length < route.groups.length) return;
+    }
+    if (attempt!.ending === null) attempt!.endedMs = this.#now();
+    attempt!.ending = step === "prepared" ? attempt!.ending ?? "result" : step;
+    if (step !== "void") this.#options.tally.onFinal(request, stamp);
   }
 
   #onDirectMiss({ group, at, count, late, delegated }: Miss): void {
@@ -288,18 +313,16 @@ export class Proposer {
    * abort one on which this node has its old vote.
    */
   #abandon(lost: readonly GroupId[]): void {
-    const { orderer: { topology }, requests } = this.#options;
+    const { topology } = this.#options.orderer;
     for (const command of [...this.#sent.values()]) {
       const group = command.route.groups.find((id) => lost.includes(id));
       if (group === undefined) continue;
       MARK: mark?.("recovery: an attempt is abandoned", true, group);
-      const error = errorFrom("no-quorum", {
-        action: command.what(),
-        text: `group ${groupName(topology, group)} has lost its quorum, and is being recovered`,
-        remark: "; the write may have been applied, so repeat it only if it is idempotent",
-      }, { retryable: true, outcome: "unknown" });
       this.#end(command);
-      requests.fail(command.request, error);
+      this.#options.requests.fail(
+        command.request,
+        beingRecovered(command.what(), groupName(topology, group)),
+      );
     }
   }
 
@@ -320,34 +343,36 @@ export class Proposer {
     if (--batch.left > 0) return;
     route.inFlight.delete(batch);
     if (route.queued.size > 0) this.#flushFor(route);
-    if (batch.isMissed || open.size > 0 || this.#isClosed) return;
+    if (batch.isMissed || open.values().some(({ hasVote }) => !hasVote) || this.#isClosed) return;
     route.allowed = Math.min(route.allowed + 1, inFlightMax);
     for (const group of route.groups) this.#contacts.onKept(group, batch.isDirect);
   }
 
-  #flushFor({ inFlight, nextTickMs }: Route): void {
-    const isAwaited = this.#tickDueMs <= Math.max(nextTickMs, this.#now() + tickMs) + 1;
-    if (inFlight.size < busyBatches || !isAwaited) this.#flushSoon();
+  #flushFor(route: Route): void {
+    if (!this.#isHeld(route)) this.#flushSoon();
+  }
+
+  #isBusy({ inFlight, isDistant }: Route): boolean {
+    return inFlight.size >= busyBatches || isDistant && this.#options.pacer.isBusy;
+  }
+
+  /** If so, the route is flushed with the next period. Nearby groups would lose more time by a long one than they save. */
+  #isHeld(route: Route): boolean {
+    return this.#isBusy(route) && this.#options.pacer.holds(route.sentMs, this.#flush, route.isDistant);
   }
 
   #flushSoon(): void {
     if (this.#isFlushDue || this.#routes.size === 0) return;
     this.#isFlushDue = true;
-    this.#options.orderer.multiGroup.beforeTick(() => this.#flush());
+    this.#options.orderer.multiGroup.beforeTick(this.#flush);
   }
 
-  #flush(): void {
+  readonly #flush = (): void => {
     this.#isFlushDue = false;
     if (this.#isClosed) return;
-    const now = this.#now();
-    let busyRoutes = 0;
-    for (const { inFlight } of this.#routes.values()) if (inFlight.size >= busyBatches) busyRoutes++;
     for (const route of this.#routes.values()) {
-      const isBusy = route.inFlight.size >= busyBatches;
-      if (isBusy && route.queued.size > 0 && now < route.nextTickMs) {
-        this.#tickIn(Math.ceil(route.nextTickMs - now));
-        continue;
-      }
+      if (route.queued.size === 0 || this.#isHeld(route)) continue;
+      const isBusy = this.#isBusy(route);
       while (route.queued.size > 0 && route.inFlight.size < route.allowed) {
         const contacts = route.groups.map((group) =>
           this.#isOpen(group) ? this.#contacts.usable(group) : null
@@ -360,40 +385,25 @@ export class Proposer {
         const room = Math.min(...rooms);
         // An idle route always sends, so that other traffic on the link cannot starve it.
         if (room >= roomBytesMin || route.inFlight.size < busyBatches) {
-          this.#send(route, contacts, rooms, isBusy ? busyRoutes : 0);
+          this.#send(route, contacts, rooms, isBusy);
         }
         if (room === Infinity) continue;
         // The link has not seen this batch yet, so its room is known again only in the next tick.
-        if (route.queued.size > 0) this.#tickIn(tickMs);
+        if (route.queued.size > 0) this.#options.pacer.beforeSending(this.#flush);
         break;
       }
     }
     this.#options.courier.flush();
     if (this.#routes.size > 0) this.#cancelReview ??= this.#options.after(reviewMs, this.#review);
-  }
-
-  /** Keeps a timer that fires earlier, or within its resolution. */
-  #tickIn(ms: Millis): void {
-    const dueMs = this.#now() + ms;
-    if (this.#tickDueMs < dueMs + 1) return;
-    this.#cancelTick?.();
-    this.#tickDueMs = dueMs;
-    this.#cancelTick = this.#options.after(ms, this.#onTick);
-  }
-
-  readonly #onTick = (): void => {
-    this.#cancelTick = null;
-    this.#tickDueMs = Infinity;
-    this.#flushSoon();
   };
 
   /**
    * How much a batch may send to a delegate. A link in slow start would hold more until acknowledgements open its window,
-   * and the part would be missed. Half of its room is left for votes, results and other routes.
+   * and the part would be missed. Most of its room is left for votes, steps, results and other routes.
    */
   #roomBytes({ delegate, rttMs }: Contact): number {
     if (rttMs <= tickMs) return Infinity;
-    return (this.#options.orderer.multiGroup.roomBytes?.(originNode(delegate!)) ?? Infinity) / 2;
+    return (this.#options.orderer.multiGroup.roomBytes?.(originNode(delegate!)) ?? Infinity) / 3;
   }
 
   #isOpen(group: GroupId): boolean {
@@ -407,11 +417,7 @@ export class Proposer {
     const now = this.#now();
     for (const command of queued) {
       const { what, sinceMs } = command;
-      let error = closed === undefined ? null : errorFrom("joining", {
-        kind: "being-removed",
-        action: what(),
-        text: `group ${groupName(topology, closed)} is being removed`,
-      }, { retryable: true });
+      let error = closed === undefined ? null : beingRemoved(what(), groupName(topology, closed));
       // The group may have returned since the last probe.
       if (now - sinceMs > probeMs) {
         for (const group of groups) error ??= this.#contacts.outage(group, what);
@@ -429,9 +435,8 @@ export class Proposer {
     return false;
   }
 
-  /** `busyRoutes` includes this one, and is 0 if it is idle. */
-  #send(route: Route, contacts: readonly Contact[], rooms: readonly number[], busyRoutes: number): void {
-    const { orderer } = this.#options;
+  #send(route: Route, contacts: readonly Contact[], rooms: readonly number[], isBusy: boolean): void {
+    const { orderer, pacer } = this.#options;
     const { groups } = route;
     const commands = take(route, rooms).filter((command) => this.#isInTime(command));
     if (commands.length === 0) return;
@@ -440,16 +445,20 @@ export class Proposer {
     const { mono: sentMs, stamp: clock } = orderer.multiGroup.clock();
     const extra = Math.max(...commands.map(({ extra }) => extra));
     const needed = Math.max(...contacts.map((contact) => earliestAt(contact, sentMs, isDirect))) + extra;
-    // Busy nodes aim at the start of a tick, where a coordinator proposes their batches together. Half a tick is left for
-    // queues on the link. Nearby groups would lose more time by that than they save.
-    const isAligned = busyRoutes > 0 && needed > clock + tickMicros;
-    const aim = isAligned ? Math.ceil(needed / tickMicros + 0.5) * tickMicros : needed;
     const rttMs = Math.max(...contacts.map(({ rttMs }) => rttMs));
-    const period = periodOf(busyRoutes, rttMs, route.bytes);
-    route.nextTickMs = isAligned && period > tickMicros
-      ? sentMs + waitMsFor(period, aim, needed)
-      : (Math.floor(sentMs / tickMs) + 1) * tickMs;
-    const dueMs = sentMs + rttMs + extra / 1_000 + orderingMs;
+    [route.sentMs, route.isDistant] = [sentMs, rttMs > tickMs];
+    // Busy nodes aim at the start of a period, where a coordinator proposes their batches together. Some time is left for
+    // queues on the link. Nearby groups would lose more time by that than they save.
+    const queuedMs = route.isDistant
+      ? Math.max(pacer.queuedMs, ...contacts.map(({ queuedMs }) => queuedMs))
+      : 0;
+    const period = periodOf(queuedMs);
+    const isAligned = isBusy && needed > clock + tickMicros;
+    const aim = isAligned
+      ? Math.ceil((needed + Math.max(tickMicros / 2, period / 4)) / period) * period
+      : needed;
+    const dueMs = sentMs + 1.5 * rttMs + (extra + 3 * (period - tickMicros)) / 1_000 + 3 * queuedMs +
+      orderingMs;
     const batch = { sentMs, dueMs, isDirect, left: commands.length, isMissed: false };
     route.inFlight.add(batch);
     const lanes = orderer.multiGroup.lanes();
@@ -470,8 +479,13 @@ export class Proposer {
     commands.forEach((command, index) => {
       assert(command.attempt === null, "Cannot begin an attempt: the command's last one may still commit");
       // Other replicas keep no results of a direct attempt, and would report it as missed.
-      const open = new Map(isDirect ? [] : groups.map((group) => [group, { dueMs, queries: 0 }]));
-      command.attempt = { stamp: at + index, batch, open };
+      const open = new Map(
+        isDirect ? [] : groups.map((
+          group,
+          at,
+        ) => [group, { delegate: contacts[at]!.delegate!, sentMs, dueMs, queries: 0, hasVote: false }]),
+      );
+      command.attempt = { stamp: at + index, batch, open, prepared: [], ending: null, endedMs: Infinity };
       this.#sent.set(at + index, command);
     });
     const payloads = new Map(groups.map((group) => [group, commands.map(({ parts }) => parts.get(group)!)]));
@@ -483,6 +497,8 @@ export class Proposer {
       );
     }
     MARK: mark?.("commit: a delegated attempt begins");
+    const delegates = commands.some(({ prepares }) => prepares) &&
+      { delegates: contacts.map(({ delegate }) => originNode(delegate!)) };
     groups.forEach((group, index) => {
       const part = {
         kind: "part",
@@ -492,6 +508,7 @@ export class Proposer {
         groups,
         at,
         payloads: payloads.get(group)!,
+        ...delegates,
         ...commands.some(({ elsewhere }) => elsewhere) &&
           { elsewhere: commands.map(({ elsewhere }) => elsewhere?.get(group) ?? null) },
       } as const;
@@ -504,26 +521,36 @@ export class Proposer {
     this.#cancelReview = null;
     const now = this.#now();
     const waiting = new Set<Route>();
-    for (const [stamp, { route, attempt }] of this.#sent) {
+    for (const [stamp, command] of this.#sent) {
+      const { route, attempt } = command;
       waiting.add(route);
-      for (const [group, open] of attempt!.open) {
-        if (open.dueMs > now) continue;
-        const { rttMs } = this.#contacts.of(group);
-        const nodes = this.#contacts.replicasOf(group);
-        if (nodes.length === 0) continue;
-        const round = Math.floor(open.queries / nodes.length);
-        open.dueMs = now + rttMs + Math.min(reviewMs * 2 ** round, queryMsMax);
-        const query = { kind: "query", group, service: route.service, groups: route.groups, stamp } as const;
-        MARK: mark?.("commit: an overdue group is queried", true, group);
-        this.#options.courier.send(anyIncarnation(nodes[open.queries++ % nodes.length]!), query);
-      }
+      if (now - attempt!.endedMs >= causeMs && this.#conclude(command, attempt!)) continue;
+      for (const [group, open] of attempt!.open) this.#queries.sendIfDue(route, stamp, group, open, now);
     }
+    if (waiting.size === 0) this.#queries.clear();
     for (const [name, route] of this.#routes) {
       for (const batch of route.inFlight) if (now - batch.sentMs > flightMs) route.inFlight.delete(batch);
       if (route.queued.size === 0 && !waiting.has(route)) this.#routes.delete(name);
     }
     this.#flushSoon();
   };
+
+  /** For an attempt that has ended without a response. Returns false if the missing votes may yet arrive. */
+  #conclude(command: Command, { stamp, ending }: Attempt): boolean {
+    const missing = this.#options.tally.missing(command.request, stamp);
+    const outage = missing.map((group) => this.#contacts.outage(group, command.what)).find(Boolean);
+    if (ending === "void" && (outage || !this.#options.tally.isRefused(command.request, stamp))) {
+      MARK: mark?.("commit: a void attempt is repeated");
+      for (const group of missing) this.#contacts.suspect(group);
+      this.#queueAgain(command);
+      return true;
+    }
+    if (!outage || ending === "result") return false;
+    MARK: mark?.("commit: the results of a lost group are missing");
+    if (ending === "abort") this.#fail(command, outage);
+    else this.#options.tally.onLost(command.request, stamp, outage);
+    return true;
+  }
 
   #now(): Millis {
     return this.#options.orderer.multiGroup.clock().mono;

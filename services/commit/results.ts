@@ -7,6 +7,7 @@ import type { GroupId, Micros, Origin, Stamp } from "../../core/ids.ts";
 import { comparePositions, type Position } from "../../core/position.ts";
 import type { CommandId, GroupVote } from "../machines/parking/parked.ts";
 import type { MultiGroupId } from "../machines/parking/parking.ts";
+import type { Logged } from "./notes.ts";
 import type { Replica } from "../replica/replica.ts";
 
 /** A result is kept for one or two periods. A period ends early when it reaches a limit. */
@@ -18,8 +19,11 @@ export interface Result {
   readonly replica: Replica;
   readonly command: MultiGroupId;
   vote: GroupVote | null;
-  /** The entry node, while it waits for a response. */
+  /** The entry node, while it waits for the vote. */
   asker: Origin | null;
+  logged: Logged | null;
+  /** The entry node has addressed this replica, and gets the group's steps. */
+  isAsked: boolean;
   /** This node is the command's delegate in this group. */
   isProposedHere: boolean;
   /** By how much the part seemed to be too late when it arrived. */
@@ -60,6 +64,8 @@ export class Results {
       command: { position, origin, name, service, participants },
       vote: null,
       asker: null,
+      logged: null,
+      isAsked: false,
       isProposedHere: false,
       late: 0,
       cancel: null,
@@ -81,13 +87,15 @@ export class Results {
 
   /**
    * Whether a command without a vote was never delivered, given that the replica has passed its position. False if the
-   * replica cannot tell: the command may be in a checkpoint that it has installed, or its result may have been dropped.
+   * replica cannot tell: the command may be in a checkpoint that it has installed, its result may have been dropped, or a
+   * recovery may have lost it.
    */
   isMissed({ replica, command: { name, position }, vote }: Result): boolean {
     const isAfter = (other: Position | undefined): boolean =>
       other === undefined || comparePositions(position, other) > 0;
     return vote === null && replica.parking.find(name) === undefined &&
-      isAfter(replica.restoredAt) && isAfter(this.#dropped.get(replica));
+      isAfter(replica.restoredAt) && isAfter(replica.parking.commits.recoveredAt) &&
+      isAfter(this.#dropped.get(replica));
   }
 
   close(): void {

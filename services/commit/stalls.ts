@@ -2,7 +2,7 @@
  * Marks the parked commands that have waited too long, and finds the groups that are the cause. Requests that conflict
  * with such a command are refused (call/reads/blocked.ts).
  */
-import type { GroupId, Millis } from "../../core/ids.ts";
+import type { GroupId, Millis, NodeId } from "../../core/ids.ts";
 import { type CommandId, isReadLock, nameOf, type Parked } from "../machines/parking/parked.ts";
 import { willCommit } from "../machines/parking/speculation.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -12,6 +12,10 @@ import { hasVoted, isFinal } from "./votes.ts";
 
 /** After this time a command counts as blocked, and requests that conflict with it are refused. */
 export const blockedMs = 1_250;
+/** Requests wait this long instead while the arbiter may end the command. That can take an election and two round trips. */
+export const arbitratedMs = 3_500;
+/** A group that has not responded for this long counts as lost. A query and its response must fit. */
+export const silentMs = 1_000;
 
 /** Earlier results of the search for causes. */
 export type Causes = Map<Parked, readonly GroupId[]>;
@@ -24,14 +28,29 @@ export interface Wait {
 }
 
 export class Stalls {
+  /** `blockedMs` or `arbitratedMs`. */
+  limitMs: Millis = blockedMs;
   readonly #local: LocalVotes;
   readonly #ledger: Ledger;
   /** Only for these does a missing vote show that a group is silent. For a younger command, it may not even have been asked. */
   readonly #overdue = new WeakSet<Parked>();
+  readonly #heardMs = new Map<GroupId, Millis>();
 
   constructor(local: LocalVotes, ledger: Ledger) {
     this.#local = local;
     this.#ledger = ledger;
+  }
+
+  /** To be called for each note with votes of the group. */
+  heard(group: GroupId, sender: NodeId): void {
+    if (this.#local.represents(sender, group)) this.#heardMs.set(group, this.#ledger.nowMs);
+  }
+
+  /** Meaningful only while a command has been waiting for the group for `silentMs`. */
+  isSilent(group: GroupId): boolean {
+    if (this.#local.isLeaderless(group)) return true;
+    if (this.#local.isRemoved(group) || this.#local.isRepresented(group)) return false;
+    return this.#ledger.nowMs - (this.#heardMs.get(group) ?? -Infinity) >= silentMs;
   }
 
   /**
@@ -40,13 +59,14 @@ export class Stalls {
    */
   mark(replica: Replica, parked: Parked, wait: Wait, isStuck: boolean, known: Causes): void {
     const { nowMs } = this.#ledger;
-    parked.isCongested = false;
+    let followsCongested = false;
     // Requests meet only the end of a queue, which on a busy key is never old enough itself.
     let followsBlocked = false;
     for (const earlier of isReadLock(parked) ? [] : parked.waitsFor) {
-      parked.isCongested ||= earlier.isCongested;
+      followsCongested ||= earlier.isCongested;
       followsBlocked ||= earlier.blockedBy !== null;
     }
+    if (parked.isCongested !== followsCongested) replica.parking.congest(parked, followsCongested);
     if (this.#isOverdue(replica, parked, wait)) this.#overdue.add(parked);
     else if (parked.blockedBy === null && !followsBlocked) return;
     const missing = this.#missingFor(replica, parked, known);
@@ -54,7 +74,7 @@ export class Stalls {
     if (missing.length > 0) wait.missedMs = nowMs;
     const isLate = nowMs - wait.missedMs >= blockedMs;
     const isOwn = this.#local.isLeaderless(replica.home) || (isLate || followsBlocked) && isStuck;
-    parked.isCongested ||= isLate && !isOwn;
+    if (isLate && !isOwn) replica.parking.congest(parked, true);
     replica.parking.block(parked, missing.length > 0 ? missing : isOwn ? [replica.home] : null);
   }
 
@@ -76,9 +96,9 @@ export class Stalls {
    * this node's steady time agrees.
    */
   #isOverdue(replica: Replica, { position, participants }: Parked, { sinceMs }: Wait): boolean {
-    if (this.#ledger.nowMs - sinceMs >= blockedMs) return true;
-    return replica.applied.major - position.major >= blockedMs * 1_000 &&
-      this.#local.isOlder(position, blockedMs) &&
+    if (this.#ledger.nowMs - sinceMs >= this.limitMs) return true;
+    return replica.applied.major - position.major >= this.limitMs * 1_000 &&
+      this.#local.isOlder(position, this.limitMs) &&
       participants.some((group) => this.#local.isLeaderless(group));
   }
 
@@ -99,6 +119,8 @@ export class Stalls {
       for (const earlier of parked.waitsFor) open.set(earlier, home);
       for (const group of willCommit(parked) === null ? parked.participants : []) {
         if (group === home.home) continue;
+        // Its vote is not enough.
+        if (parked.prepares && this.#overdue.has(parked) && this.isSilent(group)) found.add(group);
         const entry = ledger.of(parked);
         const status = ledger.statusOf(group, entry, home.home);
         const isCounted = isFinal(status) ||
@@ -108,8 +130,10 @@ export class Stalls {
         const there = status.kind === "unknown" ? undefined : other?.parking.find(parked.name);
         const report = ledger.reportOf(entry, group);
         if (there !== undefined) open.set(there, other!);
-        // A group that still responds is not the cause.
-        else if (report?.status === status && ledger.nowMs - report.atMs < blockedMs) {
+        // A group that still responds is not the cause, unless a recovered one needs an outcome that it has dropped.
+        else if (
+          report?.status === status && ledger.nowMs - report.atMs < blockedMs && parked.stage.phase !== "lost"
+        ) {
           for (const cause of status.blockedBy ?? []) found.add(cause);
         } else if (this.#overdue.has(parked) || this.#local.isLeaderless(group)) found.add(group);
       }

@@ -1,11 +1,13 @@
 /**
  * The notes in which groups exchange commit votes. Each begins with its kind u8 · asking group u16 · asked group u16.
  *
- *   25 query:             count u16 · each: id · service u8
- *   26 votes:             count u16 · each: id · status u8 (index in `kinds`, plus 16, 32 and 64 for these fields) ·
+ *   25 query:             count u16 · each: id · service u8 (plus 128 if the command is prepared)
+ *   26 votes:             count u16 · each: id · (15 u8 · count u8, for a run: see parking/command.ts) ·
+ *                         status u8 (index in `kinds`, plus 16, 32, 64 and 128 for these fields) ·
  *                         reads: bytes 7 bytes · entries u32 · limit 7 bytes ·
  *                         predecessors u8 · each: id · service u8 · groups ·
- *                         blocked by: groups
+ *                         blocked by: groups ·
+ *                         stage, as in parking/command.ts
  *   27 follow:            nothing more; the asking group is 0
  *   21 progress query:    service u8
  *   22 progress response: progress, as in parking/command.ts
@@ -15,15 +17,26 @@
  * Votes are also sent unasked; for a follower, the asking group is 0.
  */
 import type { GroupId } from "../../core/ids.ts";
+import { mark } from "../../core/mark.ts";
 import { Reader, Writer } from "../memory/bytes.ts";
 import {
+  groupsBytes,
   idBytes,
   progressBytes,
+  readGroups,
   readId,
   readList,
   readProgress,
+  readRuns,
+  readStage,
+  runBytes,
+  runsOf,
+  stageBytes,
+  writeGroups,
   writeId,
   writeProgress,
+  writeRun,
+  writeStage,
 } from "../machines/parking/command.ts";
 import type { Progress } from "../machines/parking/commits.ts";
 import { type CommandId, nameOf, type Reads } from "../machines/parking/parked.ts";
@@ -32,6 +45,8 @@ import { type Asked, kinds, type VoteStatus } from "./votes.ts";
 
 export interface Reported extends CommandId {
   readonly status: VoteStatus;
+  /** Every node reads runs then. */
+  readonly prepares?: boolean | undefined;
 }
 
 export interface Between {
@@ -47,8 +62,10 @@ export type Note =
   | Between & { readonly kind: "progress"; readonly progress: Progress };
 
 const codes = { "progress-query": 21, progress: 22, query: 25, votes: 26, follow: 27 } as const;
-const [hasReads, hasPredecessors, hasBlockedBy] = [16, 32, 64];
+const [hasReads, hasPredecessors, hasBlockedBy, hasStage] = [16, 32, 64, 128];
+const preparesFlag = 128;
 const readsBytes = 18;
+const runMark = 15;
 
 export function encodeNote(note: Note): Uint8Array {
   const begin = (size: number): Writer =>
@@ -65,13 +82,20 @@ export function encodeNote(note: Note): Uint8Array {
     }
     case "query": {
       const writer = begin(2 + note.commands.length * (idBytes + 1)).u16(note.commands.length);
-      for (const command of note.commands) writeId(writer, command).u8(command.service);
+      for (const command of note.commands) {
+        writeId(writer, command).u8(command.service + (command.prepares ? preparesFlag : 0));
+      }
       return writer.out;
     }
     case "votes": {
-      const writer = begin(note.statuses.reduce((sum, { status }) => sum + idBytes + statusBytes(status), 2));
-      writer.u16(note.statuses.length);
-      for (const reported of note.statuses) writeStatus(writeId(writer, reported), reported.status);
+      const runs = runsOf(note.statuses, areAlike);
+      MARK: mark?.("commit: a note has a run of votes", runs.length < note.statuses.length, note.group);
+      const size = runs.reduce(
+        (sum, { first, count }) => sum + runBytes(count) + statusBytes(first.status),
+        2,
+      );
+      const writer = begin(size).u16(runs.length);
+      for (const run of runs) writeStatus(writeRun(writer, run, runMark), run.first.status);
       return writer.out;
     }
   }
@@ -102,27 +126,39 @@ function readNote(code: number, between: Between, reader: Reader): Note | null {
 }
 
 function readQuery(between: Between, reader: Reader): Note {
-  const commands = readList(reader, reader.u16(), () => ({ ...readId(reader), service: reader.u8() }));
+  const commands = readList(reader, reader.u16(), () => {
+    const [id, code] = [readId(reader), reader.u8()];
+    return { ...id, service: code % preparesFlag, ...code >= preparesFlag && { prepares: true } };
+  });
   return { kind: "query", ...between, commands };
 }
 
 function readVotes(between: Between, reader: Reader): Note {
-  const statuses = readList(reader, reader.u16(), () => {
-    const { position, origin } = readId(reader);
-    return { position, origin, status: readStatus(reader) };
-  });
+  const statuses = readRuns(reader, reader.u16(), runMark, readStatus, (position, origin, status) => ({
+    position,
+    origin,
+    status,
+  }));
   return { kind: "votes", ...between, statuses };
 }
 
-function statusBytes({ reads, predecessors, blockedBy }: VoteStatus): number {
-  const named = predecessors?.reduce((sum, one) => sum + idBytes + 1 + groupsBytes(one.participants), 1);
-  return 1 + (reads ? readsBytes : 0) + (named ?? 0) + (blockedBy ? groupsBytes(blockedBy) : 0);
+function areAlike(a: Reported, b: Reported): boolean {
+  const isPlain = ({ prepares, status: { reads, predecessors, blockedBy, stage } }: Reported): boolean =>
+    prepares === true && !reads && !predecessors && !blockedBy && (stage?.phase ?? "open") === "open";
+  return isPlain(a) && isPlain(b) && a.status.kind === b.status.kind &&
+    a.status.stage?.result === b.status.stage?.result;
 }
 
-function writeStatus(writer: Writer, { kind, reads, predecessors, blockedBy }: VoteStatus): void {
+function statusBytes({ reads, predecessors, blockedBy, stage }: VoteStatus): number {
+  const named = predecessors?.reduce((sum, one) => sum + idBytes + 1 + groupsBytes(one.participants), 1);
+  return 1 + (reads ? readsBytes : 0) + (named ?? 0) + (blockedBy ? groupsBytes(blockedBy) : 0) +
+    (stage ? stageBytes(stage) : 0);
+}
+
+function writeStatus(writer: Writer, { kind, reads, predecessors, blockedBy, stage }: VoteStatus): void {
   writer.u8(
     kinds.indexOf(kind) + (reads ? hasReads : 0) + (predecessors ? hasPredecessors : 0) +
-      (blockedBy ? hasBlockedBy : 0),
+      (blockedBy ? hasBlockedBy : 0) + (stage ? hasStage : 0),
   );
   if (reads) writeReads(writer, reads);
   if (predecessors) {
@@ -130,10 +166,10 @@ function writeStatus(writer: Writer, { kind, reads, predecessors, blockedBy }: V
     for (const one of predecessors) writeGroups(writeId(writer, one).u8(one.service), one.participants);
   }
   if (blockedBy) writeGroups(writer, blockedBy);
+  if (stage) writeStage(writer, stage);
 }
 
-function readStatus(reader: Reader): VoteStatus {
-  const code = reader.u8();
+function readStatus(reader: Reader, code: number): VoteStatus {
   return {
     kind: kinds[code % hasReads] ?? "unknown",
     reads: code & hasReads ? readReads(reader) : undefined,
@@ -141,6 +177,7 @@ function readStatus(reader: Reader): VoteStatus {
       ? readList(reader, reader.u8(), () => readPredecessor(reader))
       : undefined,
     blockedBy: code & hasBlockedBy ? readGroups(reader) : undefined,
+    stage: code & hasStage ? readStage(reader) : undefined,
   };
 }
 
@@ -156,18 +193,4 @@ function writeReads(writer: Writer, { bytes, entries, bytesMax }: Reads): void {
 
 function readReads(reader: Reader): Reads {
   return { bytes: reader.u53(), entries: reader.u32(), bytesMax: reader.u53() };
-}
-
-export function groupsBytes(groups: readonly GroupId[]): number {
-  return 2 + 2 * groups.length;
-}
-
-export function writeGroups(writer: Writer, groups: readonly GroupId[]): Writer {
-  writer.u16(groups.length);
-  for (const group of groups) writer.u16(group);
-  return writer;
-}
-
-export function readGroups(reader: Reader): GroupId[] {
-  return readList(reader, reader.u16(), () => reader.u16());
 }

@@ -12,6 +12,7 @@ import { trailOf } from "../call/peers/trail.ts";
 import { parseValue } from "../call/arguments/values.ts";
 import { requiredVersion } from "../kv/condition.ts";
 import { Logs } from "../log/logs.ts";
+import { isMessage } from "../machines/txn/kinds.ts";
 import type { Content } from "../memory/content.ts";
 import { sendMessage } from "../multicast/multicast.ts";
 import { carillonOperations } from "../operations/carillon.ts";
@@ -64,8 +65,10 @@ export function forward(context: Context, call: Call, groups: readonly GroupId[]
     case "steps": {
       const steps = args[0] as Step[];
       const run = (): Promise<unknown> => send(txnCall, { args: { steps, action: what() }, passed });
-      // A replica of 0.5.0 does not check the ranges.
-      return checkRanges(context, steps, options)?.then(run) ?? run();
+      // A replica of 0.5.0 does not check the ranges, and knows no messages in transactions.
+      const checked = (): Promise<unknown> => checkRanges(context, steps, options)?.then(run) ?? run();
+      const upgrading = steps.some(isMessage) ? context.upgraded.check(what, options) : undefined;
+      return upgrading?.then(checked) ?? checked();
     }
     default: {
       const method = operation.scope === "catalog" ? listMethod : operation.method;

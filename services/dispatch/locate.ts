@@ -142,6 +142,7 @@ function ofSteps(context: Context, call: Call, steps: readonly Step[]): Groups |
   const groups: GroupId[] = [];
   for (const step of steps) {
     if (isOnLog(step)) logs.push(step.key);
+    else if (step.kind === "multicast") groups.push(...parseGroups(context, step.groups).map(({ id }) => id));
     else if (step.kind === "add") groups.push(routeAdd(context, partitions, step).group);
     else if (!("to" in step) && step.kind !== "list") groups.push(partitions.groupOf(step.key));
     else for (const { group } of partsOf(partitions, rangeOf(step))) groups.push(group);

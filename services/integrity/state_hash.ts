@@ -4,6 +4,7 @@
  * migrated agree. Values and records are not read: the hash uses the item checksums of the data files.
  */
 import type { Position } from "../../core/position.ts";
+import { Arbiter } from "../machines/arbiter.ts";
 import { KvMachine } from "../machines/kv/machine.ts";
 import { LogMachine } from "../machines/log/machine.ts";
 import type { LogsView, LogView } from "../machines/log/view.ts";
@@ -47,6 +48,7 @@ const machineNames = [
   "parked commands",
   "retentions",
   "log moves",
+  "arbitrated commands",
 ];
 /** The hash of the keys covers etcd's revision. Resends were hashed in their group's table, and each replica dates its own evictions. */
 const unhashedKinds = [revisionsKind, resentKind, evictionsKind, reserveKind];
@@ -55,6 +57,11 @@ const workPerStep = 50_000;
 const pieceBytes = 32 << 10;
 
 type HashedSection = { readonly name: string; readonly hash: () => Promise<string> };
+
+/** A replica of 0.5.0 has no arbiter, and must find the same hash until the upgrade is finished. */
+function isHashed({ kind, state }: Section): boolean {
+  return !unhashedKinds.includes(kind) && !(state instanceof Arbiter && state.isBlank);
+}
 
 export class StateHasher {
   readonly #position: Position;
@@ -75,9 +82,7 @@ export class StateHasher {
     this.#pause = pause;
     this.#files = new FilesView(replica.files);
     this.#parts = [
-      ...replica.sections.filter(({ kind }) => !unhashedKinds.includes(kind)).map((section) =>
-        this.#capture(section)
-      ),
+      ...replica.sections.filter(isHashed).map((section) => this.#capture(section)),
       { name: "keys", hash: () => this.#ofKeys() },
     ];
   }

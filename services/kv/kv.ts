@@ -295,7 +295,8 @@ export class KvStore implements OnOneKey {
       const arrival = arrived(this.#context, hosted, { from: key, to: `${key}\0` }, options, what);
       if (arrival !== null) await arrival;
       const { replica } = hosted;
-      if (!replica.parking.isEmpty) await readable(this.#context, replica, keyClaim(key), options, what);
+      const writes = readable(this.#context, replica, keyClaim(key), options, what);
+      if (writes !== null) await writes;
       if (!hosted.machine.moves.hasLeft(key)) return hosted;
       await remapped(this.#context, this.#partitions, { key, group, what, options });
     }

@@ -2,11 +2,13 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { type Position, start } from "../../core/position.ts";
+import { reasonOf } from "../../core/reasons.ts";
 import type { KvReadOptions, ScanOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { scanBytesOf, type ServiceLimits } from "../limits.ts";
 import { executed, readable } from "../call/reads/blocked.ts";
-import { rangeClaim } from "../machines/parking/claims.ts";
+import { keysOf, overlaps, rangeClaim } from "../machines/parking/claims.ts";
+import type { Parked } from "../machines/parking/parked.ts";
 import { parseCount } from "../call/arguments/parse.ts";
 import { ready, within } from "../call/ready.ts";
 import { arrived } from "./arrived.ts";
@@ -71,8 +73,29 @@ export async function scanGroup(
   const { replica } = context.replicas.kv(group);
   const owned = checkOwner(context, group, scan, what());
   await ready(context, replica, waitingFor(options, at), what, () => [rangeClaim(scan)]);
-  if (at !== null) return await readPast(context, owned, scan, at, options);
-  return (await readPage(context, owned, scan, null, options))!;
+  try {
+    if (at !== null) return await readPast(context, owned, scan, at, options);
+    return (await readPage(context, owned, scan, null, options))!;
+  } catch (error) {
+    // A page that is full before the first blocked key does not depend on it.
+    const free = reasonOf(error)?.kind === "blocked" ? beforeBlocked(replica.parking.all, scan) : scan;
+    if (free === scan || free.to !== null && free.from >= free.to) throw error;
+    const page = await scanGroup(context, group, free, options);
+    if (page.cursor === null && page.entries.length < scan.limit) throw error;
+    return { ...page, cursor: formatCursor(scan.reverse, page.entries.at(-1)!.key) };
+  }
+}
+
+/** Shortens the scan so that it ends before the keys that blocked commands write. */
+function beforeBlocked(all: Iterable<Parked>, scan: Scan): Scan {
+  for (const { blockedBy, claims } of all) {
+    for (const claim of blockedBy === null ? [] : claims) {
+      if (!claim.writes || !overlaps(claim, rangeClaim(scan))) continue;
+      const { from, to } = keysOf(claim)!;
+      scan = scan.reverse && to !== null ? { ...scan, from: to } : { ...scan, to: scan.reverse ? "" : from };
+    }
+  }
+  return scan;
 }
 
 /** Adds the entries that former owners have replaced. The replica must have passed `at`. */

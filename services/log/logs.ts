@@ -110,13 +110,8 @@ export class Logs {
     // A log is deleted in its group before it is removed from the catalog.
     const infos = await Promise.all(
       logs.filter(({ name }) => !hosted.machine.isDeleted(name)).map(async (log) => {
-        await readable(context, hosted.replica, logClaim(log.name), options, what)?.catch(
-          (error: CarillonError) => {
-            // One blocked log must not hide the others. It is listed as it was before the undecided command.
-            if (error.code !== "no-quorum") throw error;
-          },
-        );
-        // For the same reason, one that has been handed over is listed as it was then.
+        await readable(context, hosted.replica, logClaim(log.name), options, what);
+        // A log that has been handed over must not hide the others, so it is listed as it was then.
         if (context.replicas.logMoves.get(home)?.machine.holding(log.name)?.data !== "none") {
           return [await this.info({ ...log, ...hosted })];
         }

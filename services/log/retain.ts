@@ -17,6 +17,7 @@ import { type Found, orderAnywhere } from "./find.ts";
 import type { LogMachine } from "../machines/log/machine.ts";
 import { piecesPerTrim, sameRetention } from "../machines/log/retention.ts";
 import { encodeSetRetention, type SetResult } from "../machines/log/retentions.ts";
+import { logClaim } from "../machines/parking/claims.ts";
 import { rowsPerStep } from "../machines/queue/jobs.ts";
 import { pause } from "../call/ordering/move_steps.ts";
 import { logsPerStep } from "../call/pacing/stepwise.ts";
@@ -179,7 +180,9 @@ export async function applyRetention(
         hasRows && (step.to - first >= rowsPerStep || hosted.machine.extent(stored).first < step.to);
       if (isLarge && again.length < repeatsMax) again.push(limited);
     } catch (error) {
-      if (error instanceof CarillonError && ["timeout", "no-quorum"].includes(error.code)) stuck.add(home);
+      const isOutage = error instanceof CarillonError && ["timeout", "no-quorum"].includes(error.code);
+      // A trim that has waited for a parked command says nothing about its group.
+      if (isOutage && !hosted.replica.parking.touches(logClaim(stored))) stuck.add(home);
       // Its group may lack a quorum, or a record may be corrupt. That must not delay the other logs.
       errors.push(error);
     }

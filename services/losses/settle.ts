@@ -154,7 +154,7 @@ async function settle(
   if (!isAffected) return;
   const wanted = new Set(committed);
   const all = open().filter(({ name, decision }) => decision === true || wanted.has(name))
-    .map(({ position, origin }) => ({ position, origin, commits: true, isVoid: false }));
+    .map(({ position, origin }) => ({ position, origin, step: { kind: "end", ending: "commit" } } as const));
   // Even an empty command follows any decision that a node has proposed before it stopped.
   for (let from = 0; from === 0 || from < all.length; from += itemsMax) {
     const bytes = encodeResolve({ decisions: all.slice(from, from + itemsMax), progress: [] });
@@ -163,10 +163,10 @@ async function settle(
   await catchUp();
 }
 
-/** A group gives up a read lock without the others. */
+/** A group gives up a read lock without the others. A command that its groups prepare needs no settling. */
 function openIn({ parking }: Replica, lost: readonly GroupId[]): readonly Parked[] {
   return [...parking.all].filter((parked) =>
-    parked.outcome === null && !isReadLock(parked) && parked.participants.length > 1 &&
+    parked.outcome === null && !isReadLock(parked) && !parked.prepares && parked.participants.length > 1 &&
     parked.participants.some((id) => lost.includes(id))
   );
 }

@@ -5,7 +5,7 @@
  *   service u8 + 128 · request 6 bytes · fingerprint 16 · key length u8 · key · body
  *   service u8 + 128 · request 6 bytes · fingerprint 16 · 0 u8 · is first u8 · since u53 · key length u8 · key · body
  *
- * The request number is meaningful only to the proposing process. The second form carries the client's idempotency
+ * The request number is meaningful only to the proposing process. Its highest bit is `preparesBit`. The second form carries the client's idempotency
  * key and a fingerprint of the request, so that replicas need not compute it. The third also has a bound.
  */
 import type { Delivery } from "../../core/effects.ts";
@@ -24,10 +24,13 @@ export const queueService = 5;
 export const parkingService = 6;
 export const retentionService = 7;
 export const logMoveService = 8;
+export const arbiterService = 9;
 
 export const headerBytes = 7;
 /** Set in the service number of a command that has an idempotency key. */
 export const keyedBit = 128;
+/** Added to the request number of a multi-group command whose groups prepare it. Otherwise its votes alone decide. */
+export const preparesBit: number = 2 ** 47;
 export const fingerprintBytes = 16;
 /** What the third form adds. */
 export const boundBytes = 9;
@@ -61,6 +64,14 @@ export function requestOf(bytes: Uint8Array, at: number): number {
   return (bytes[at + 5]! | bytes[at + 6]! << 8) * 2 ** 32 + readU32(bytes, at + 1);
 }
 
+/** Where the body of the command that starts at `at` begins. Unlike `readKey`, it allocates and validates nothing. */
+export function bodyOf(bytes: Uint8Array, at: number): number {
+  if (bytes[at]! < keyedBit) return at + headerBytes;
+  let key = at + headerBytes + fingerprintBytes;
+  if (bytes[key] === 0) key += boundBytes;
+  return key + 1 + bytes[key]!;
+}
+
 /** The same command with a key (1 to 255 bytes of ASCII), ready for `stamp` with `service + keyedBit`. */
 export function withKey(
   command: Uint8Array,
@@ -69,8 +80,11 @@ export function withKey(
   identity: Uint8Array = command,
   bound?: Bound,
 ): Uint8Array {
-  const fingerprint = new Hash().number(service).bytes(identity.subarray(headerBytes)).digest();
-  return withFingerprint(command, key, fingerprint, bound);
+  return withFingerprint(command, key, fingerprintOf(service, identity), bound);
+}
+
+export function fingerprintOf(service: number, identity: Uint8Array): string {
+  return new Hash().number(service).bytes(identity.subarray(headerBytes)).digest();
 }
 
 /** Like `withKey`, for a request of which only the fingerprint is known. */

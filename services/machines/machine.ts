@@ -25,6 +25,8 @@ export interface Reply<Result> {
   readonly result: Result;
   /** The command had already been applied at `position`. It was not applied again. */
   readonly replayed?: true;
+  /** Its group is lost, and the result follows from the request. */
+  readonly isImplied?: true;
 }
 
 /** Serializes results, keeping just enough to replay the response to a repeated command. */
@@ -77,6 +79,7 @@ export interface State {
 /** Belongs to one parked command, which is evaluated several times. Its machine may keep here what it has parsed. */
 export interface Memo {
   parsed: unknown;
+  readonly prepares?: boolean;
 }
 
 /** A machine without state has neither `snapshot` nor `restore`. */
@@ -132,6 +135,10 @@ export interface Machine extends Partial<State> {
   abort?(position: Position): void;
   /** Whether the claim is on a key or a log that has moved away, so that a command with it can only vote no. */
   hasLeft?(claim: Claim): boolean;
+  /** KV and log machines only: whether a subscriber waits for a parked command with this claim. */
+  isWatched?(claim: Claim): boolean;
+  /** KV and log machines only: they call it with the data of each new subscriber. */
+  onSubscribe?: (claim: Claim) => void;
   /** KV machine only: called when a command is parked, and for each parked command of a checkpoint. */
   hold?(position: Position, claims: readonly Claim[], isRestored: boolean): void;
   /** KV machine only: false if no key of the claim has a TTL. */

@@ -3,9 +3,7 @@
  * including a future one, is synced by each acceptor before it votes (docs/design/journal.md#what-async-syncs).
  */
 import {
-  boundBytes,
-  fingerprintBytes,
-  headerBytes,
+  bodyOf,
   keyedBit,
   kvService,
   logService,
@@ -46,13 +44,7 @@ const queueWrites: readonly number[] = [
 
 /** For the command that starts at `at`, in a batch for one group. */
 export function mustSync(bytes: Uint8Array, at: number): boolean {
-  let body = at + headerBytes;
-  if (bytes[at]! >= keyedBit) {
-    body += fingerprintBytes;
-    if (bytes[body] === 0) body += boundBytes;
-    body += 1 + bytes[body]!;
-  }
-  return !isOrdinaryWrite(bytes[at]! % keyedBit, bytes[body]!);
+  return !isOrdinaryWrite(bytes[at]! % keyedBit, bytes[bodyOf(bytes, at)]!);
 }
 
 /** `op`: the first byte of the command's body. */

@@ -24,6 +24,7 @@ import { eachDelivered, headerBytes, keyedBit, multicastService, readKey } from 
 import { type Filter, refill, shareOf } from "../stream/source.ts";
 import { type Cbor, Reading } from "../call/arguments/values.ts";
 import { type Message as Sent, parseMessage } from "../machines/multicast/command.ts";
+import { messageOfTxn } from "../machines/txn_message.ts";
 import { unreservedBytes } from "../call/memory/stream_room.ts";
 import type { StreamContext } from "../stream/shared.ts";
 import { Recall } from "./recall.ts";
@@ -46,7 +47,7 @@ export function openMessages(
   return openMerged(context, {
     groups,
     after,
-    filter: (trimmed) => new Messages(context, new Set(addressed), trimmed),
+    filter: (skip, trimmed) => new Messages(context, new Set(addressed), skip, trimmed),
     recalls: true,
     ...after === null && { oldest: groups.map((group) => unknownUpTo(context, group)).reduce(latest) },
     onLag,
@@ -95,8 +96,15 @@ class Messages implements Filter<Arrived> {
   readonly #wait = new ReplicaWait();
   /** The messages that precede the first delivery; null once all have been taken. */
   #recall: Recall | null;
+  readonly #skip: Trimmed["skip"];
 
-  constructor(context: StreamContext, addressed: ReadonlySet<GroupId>, trimmed: Trimmed | undefined) {
+  constructor(
+    context: StreamContext,
+    addressed: ReadonlySet<GroupId>,
+    skip: Trimmed["skip"],
+    trimmed: Trimmed | undefined,
+  ) {
+    this.#skip = skip;
     this.#context = context;
     this.#addressed = addressed;
     this.#recall = trimmed === undefined ? null : new Recall(context, trimmed, this.#wait);
@@ -155,7 +163,7 @@ class Messages implements Filter<Arrived> {
 
   /**
    * Whether the message at this position is a duplicate or aborted. Null until this node's replica of the
-   * group knows. Throws `compacted` if it no longer knows.
+   * group knows. Throws `compacted` if it no longer knows, unless the stream may begin again later.
    */
   #isDuplicate({ group, position }: Origin, wake: () => void): boolean | null {
     const { replicas } = this.#context;
@@ -167,7 +175,9 @@ class Messages implements Filter<Arrived> {
     if (this.#wait.forDecision(replica, position, wake)) return null;
     if (comparePositions(position, repeats.forgotten) > 0) return repeats.has(position);
     if (comparePositions(position, retained.evictedUpTo) > 0) return !retained.has(position);
-    const oldest = formatPosition(unknownUpTo(this.#context, group));
+    const upTo = unknownUpTo(this.#context, group);
+    if (this.#skip(upTo)) return null;
+    const oldest = formatPosition(upTo);
     const text = `it is unknown which messages up to ${oldest} are duplicates`;
     throw errorFrom("compacted", { kind: "messages-evicted", action: "continue these deliveries", text }, {
       facts: { oldest },
@@ -179,19 +189,32 @@ class Messages implements Filter<Arrived> {
     const { topology } = this.#context.orderer;
     const multiGroup = multiGroupBatch(delivery.entry);
     const hasParticipants = multiGroup !== null && hasCommitVotes(multiGroup);
+    // The merge delivers one group's part of a transaction, and the message may be only in another's.
+    const elsewhere = delivery.siblings && new Map<number, { group: GroupId; body: Uint8Array }>();
+    for (const { group, entry } of delivery.siblings ?? []) {
+      eachDelivered({ ...delivery, entry }, topology.order, ({ major }, bytes, at, end) => {
+        const body = messageOfTxn(bytes, at, end);
+        if (body !== null) elsewhere!.set(major, { group, body });
+      });
+    }
     eachDelivered(delivery, topology.order, (position, bytes, at, end) => {
+      const own = messageOfTxn(bytes, at, end);
+      const ofTxn = own === null ? elsewhere?.get(position.major) : { group: delivery.group, body: own };
+      if (ofTxn !== undefined) return this.#buffer(position, this.#reader.reset(ofTxn.body), ofTxn.group);
       const keyed = bytes[at] === multicastService + keyedBit;
       if (end - at < headerBytes || !keyed && bytes[at] !== multicastService) return;
       const reader = this.#reader.reset(bytes, at + headerBytes, end);
       if (keyed && readKey(reader) === null) return;
-      const event = this.#eventOf(position, parseMessage(reader));
-      if (event === null) return;
-      this.#queue.push({
-        event,
-        keyed: keyed || hasParticipants ? { group: delivery.group, position } : null,
-      });
-      this.#bytes += event.byteLength;
+      this.#buffer(position, reader, keyed || hasParticipants ? delivery.group : null);
     });
+  }
+
+  /** `group`: the one whose replica tells whether the message takes effect; null if it certainly does. */
+  #buffer(position: Position, reader: Reader, group: GroupId | null): void {
+    const event = this.#eventOf(position, parseMessage(reader));
+    if (event === null) return;
+    this.#queue.push({ event, keyed: group === null ? null : { group, position } });
+    this.#bytes += event.byteLength;
   }
 
   /** Null unless the message is addressed to the subscriber. */

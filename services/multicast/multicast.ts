@@ -52,7 +52,7 @@ export async function sendMessage(
     const bytes = encodeMessage({ groups, ...content });
     return orderParts<MulticastResult>(
       context,
-      { ...route, service: multicastService, bytes, what },
+      { ...route, service: multicastService, bytes, what, implied: () => ({ kind: "sent" }) },
       route.groups,
     );
   };

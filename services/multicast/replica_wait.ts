@@ -40,6 +40,7 @@ export class ReplicaWait {
     };
     waiters.add(changed);
     this.cancel = () => void waiters.delete(changed);
+    replica.parking.events.onAwaited?.(parked);
     return true;
   }
 }

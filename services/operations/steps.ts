@@ -25,6 +25,7 @@ export const stepSignatures: Readonly<Record<Exclude<keyof JobTxn, "commit">, Si
   min: step("min", ["key", "by"]),
   max: step("max", ["key", "by"]),
   append: step("append", ["other", "value"], timing),
+  multicast: step("multicast", ["groups", "value"]),
   cancel: step("cancel", ["other", "other"]),
   done: step("done", ["other"]),
   delete: step("delete", ["key"]),

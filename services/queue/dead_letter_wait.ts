@@ -1,7 +1,7 @@
 /** Apart from job.ts, which is in a page's first download. */
 import { CarillonError } from "../../core/errors.ts";
 
-/** The queue works, but its dead-letter log cannot be created now. That must not block the other jobs. */
+/** The queue works, but its dead-letter log is blocked or cannot be created now. That must not block the other jobs. */
 export function awaitsDeadLetterLog(error: unknown): error is CarillonError {
   return error instanceof CarillonError && (error.code === "no-quorum" || "quota" in error.facts) &&
     error.facts["failures"] !== undefined;

@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId } from "../../core/ids.ts";
 import { formatPosition } from "../../core/position.ts";
-import { errorFrom, extended } from "../../core/reasons.ts";
+import { errorFrom, extended, reasonOf, reworded } from "../../core/reasons.ts";
 import { groupName, groupsReaching } from "../../core/topology.ts";
 import type { CallOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
@@ -100,7 +100,11 @@ export async function deadLetter(
       { kind: "fail", offset: job.offset, lease: job.lease, ...letter },
       failures,
       rest,
-    );
+    ).catch((error: CarillonError) => {
+      // For `awaitsDeadLetterLog`.
+      const isBlocked = reasonOf(error)?.kind === "blocked" && error.facts["log"] === failures.name;
+      throw isBlocked ? reworded(error, {}, { facts: { failures: failures.name } }) : error;
+    });
     results.push(settled.results[0]!);
     position = settled.position;
   }

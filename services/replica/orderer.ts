@@ -2,7 +2,7 @@
  * What services need from the node that orders their commands. The edge implements it on the host; tests may
  * implement it on a bare core.
  */
-import type { BlockedSubscription, Cursor, Delivery, Miss } from "../../core/effects.ts";
+import type { BlockedSubscription, Cursor, Delivery, Miss, Pace } from "../../core/effects.ts";
 import type { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Instance, Micros, Millis, NodeId, Origin, Stamp } from "../../core/ids.ts";
 import type { Lanes } from "../../core/lanes.ts";
@@ -130,15 +130,14 @@ export interface Orderer {
   /**
    * Multicasts to one group. Nothing is returned: the caller recognizes its command among the deliveries. `refused`
    * is called, at most once, if the command was not and will not be ordered. A command that has not been sent after
-   * `withinMs` is refused with `timeout`, because its caller is no longer waiting. With `canWait`, a coordinator keeps
-   * it for its next entry if that is due within a tick, which saves a sync.
+   * `withinMs` is refused with `timeout`, because its caller is no longer waiting. Without `pace`, it is sent immediately.
    */
   propose(
     group: GroupId,
     payload: Uint8Array,
     refused: (error: CarillonError) => void,
     withinMs?: number,
-    canWait?: boolean,
+    pace?: Pace,
   ): void;
   readonly multiGroup: MultiGroupOrderer;
   readonly session: SessionOrder;

@@ -48,6 +48,7 @@ import {
   txnService,
   type Visit,
 } from "../machines/command.ts";
+import { messageOfTxn } from "../machines/txn_message.ts";
 import { PositionHooks } from "./position_hooks.ts";
 import { BorrowedPositions } from "./borrowed.ts";
 import { Marks } from "./marks.ts";
@@ -487,8 +488,11 @@ export class Replica {
     this.commands++;
     if (this.#participants !== noParticipants && position.group !== this.home) this.borrowed.add(position);
     if (end - at < headerBytes) return;
-    const mayBeParked = this.#participants !== noParticipants || !this.parking.isEmpty;
-    if (!mayBeParked || !this.#parks(position, bytes.subarray(at, end), origin)) {
+    // Listeners skip it unless its commit takes this back, so none of the ways in which a transaction fails can deliver it.
+    if (messageOfTxn(bytes, at, end) !== null) this.#machines[multicastService]?.passOver?.(position);
+    const mayBeParked = this.#participants !== noParticipants ||
+      !this.parking.passes(position, bytes, at, end, this.#isShared);
+    if (!mayBeParked || !this.#parks(position, bytes.slice(at, end), origin)) {
       this.#run(position, bytes, at, end, origin);
     }
   };

@@ -19,6 +19,7 @@ import {
   replicates,
   type Topology,
 } from "../../core/topology.ts";
+import { Arbiter } from "../machines/arbiter.ts";
 import { KvMachine } from "../machines/kv/machine.ts";
 import { defaultServiceLimits, type ServiceLimits } from "../limits.ts";
 import { Catalog } from "../machines/log/catalog.ts";
@@ -28,7 +29,7 @@ import { Retentions } from "../machines/log/retentions.ts";
 import { MulticastMachine } from "../machines/multicast/machine.ts";
 import { QueueMachine, type QueueStats } from "../machines/queue/machine.ts";
 import { keyClaim, rangeClaim } from "../machines/parking/claims.ts";
-import type { ParkingEvents } from "../machines/parking/parking.ts";
+import { noEvents, type ParkingEvents } from "../machines/parking/host.ts";
 import { noWithdrawals, type Withdrawals } from "../machines/parking/withdrawal.ts";
 import { logService, queueService, retentionService } from "../machines/command.ts";
 import type { Turnover } from "../machines/idempotency/tables.ts";
@@ -36,6 +37,7 @@ import type { Machine } from "../machines/machine.ts";
 import type { Orderer } from "./orderer.ts";
 import { Replica } from "./replica.ts";
 import type { Requests } from "./requests.ts";
+import { reportSubscribers } from "./subscribers.ts";
 import { DataFiles, type DataFilesOptions } from "../machines/store/data_files.ts";
 import { TxnMachine } from "../machines/txn/machine.ts";
 import { Decider } from "./legacy/decider.ts";
@@ -102,10 +104,12 @@ export class Replicas {
   readonly logMoves = new Map<GroupId, Hosted<LogMoves>>();
   /** The catalogs of the first group and of the cluster's own group. */
   readonly catalogs = new Map<GroupId, Hosted<Catalog>>();
+  /** Null without a configuration group. */
+  arbiter: Hosted<Arbiter> | null = null;
   /** Called with a replica that is made while the node runs, before it starts. */
   onNew: (replica: Replica) => void = () => {};
   /** Receives the parking events of all replicas. */
-  parkingEvents: ParkingEvents = { onCommitVote: () => {}, changed: () => {}, onConflict: () => {} };
+  parkingEvents: ParkingEvents = noEvents;
   withdrawals: Withdrawals = noWithdrawals;
   /** Called when a replica is no longer served, with the error that calls get. */
   onWithheld: (error: CarillonError) => void = () => {};
@@ -284,6 +288,7 @@ export class Replicas {
     add("txn", this.txns);
     add("catalog", this.catalogs);
     add("messages", this.#messages);
+    if (this.arbiter?.machine.isBlank === false) add("arbiter", new Map([[metaId, this.arbiter]]));
     for (const replica of this.all) {
       const base = this.#messages.get(replica.home)?.replica === replica;
       digests[
@@ -342,19 +347,21 @@ export class Replicas {
     const catalog = group.id === this.firstGroup || group === topology.meta
       ? new Catalog(group.id !== this.firstGroup, files)
       : null;
+    const messages = new MulticastMachine(files, this.#limits);
     const txn = kv === null || group.id === metaId ? null : new TxnMachine({
       home: group.id,
       kv,
       logs: apart ? null : log,
       queues: apart ? null : queue,
+      messages,
       decider: this.decider,
       refusedMax: this.#limits.idempotencyKeys,
       readBytesMax: this.#limits.pageBytesMax,
     });
 
     // Machines are listed by service number. The replica adds the parking machine itself.
-    const messages = new MulticastMachine(files, this.#limits);
-    const replica = this.#add(
+    const arbiter = group.id === metaId ? new Arbiter(() => replica.parking.commits.recoveredAt) : null;
+    const replica: Replica = this.#add(
       group.name,
       group.id,
       [group.id],
@@ -368,9 +375,11 @@ export class Replicas {
         null,
         apart ? null : retentions,
         moves,
+        ...arbiter === null ? [] : [arbiter],
       ],
       files,
     );
+    if (arbiter !== null) this.arbiter = { replica, machine: arbiter };
     this.#messages.set(group.id, { replica, machine: messages });
     if (txn !== null) {
       this.txns.set(group.id, { replica, machine: txn });
@@ -436,9 +445,15 @@ export class Replicas {
       keysMax: this.#limits.idempotencyKeys,
       limits: this.#limits,
     });
+    const reportIfWatched = reportSubscribers(replica.parking, machines);
     replica.parking.events = {
       onCommitVote: (command, vote) => this.parkingEvents.onCommitVote(command, vote),
-      changed: (command) => this.parkingEvents.changed(command),
+      onStep: (command, group) => this.parkingEvents.onStep(command, group),
+      changed: (command) => {
+        reportIfWatched(command);
+        this.parkingEvents.changed(command);
+      },
+      onAwaited: (command) => this.parkingEvents.onAwaited?.(command),
       onConflict: (command) => this.parkingEvents.onConflict(command),
     };
     replica.parking.withdrawals = {

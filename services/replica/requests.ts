@@ -26,7 +26,7 @@ export interface Call {
   /** What the wait counts as. Default: `consensus` for a write or a wait for a replica, otherwise nothing. */
   readonly phase?: Phase;
   /** What the call waits for, for the error of a timeout. */
-  readonly cause?: string;
+  readonly cause?: string | (() => string | undefined) | undefined;
 }
 
 interface PendingCall {
@@ -279,7 +279,10 @@ export class Requests {
     while (queue.oldest !== null && queue.oldest.due <= queue.steps) {
       const waiting = queue.oldest;
       const { kind, text } = this.#trouble();
-      const trouble = [text, kind === undefined && waiting.call.cause].filter(Boolean).join(", and ");
+      const { cause } = waiting.call;
+      const trouble = [text, kind === undefined && (typeof cause === "function" ? cause() : cause)].filter(
+        Boolean,
+      ).join(", and ");
       const state = `no response within ${waiting.call.options?.timeoutMs ?? queue.timeoutMs} ms${
         trouble === "" ? "" : `, and ${trouble}`
       }`;

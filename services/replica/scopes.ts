@@ -6,7 +6,7 @@ import { encodeScope, type ScopePart, withFewChecks } from "../machines/idempote
 import { opAdd } from "../machines/kv/command.ts";
 import { etcdKeys } from "../machines/kv/etcd_layout.ts";
 import type { Machine } from "../machines/machine.ts";
-import { type Claim, keyClaim, logClaim, rangeClaim } from "../machines/parking/claims.ts";
+import { type Claim, keyClaim, logClaim, messagesClaim, rangeClaim } from "../machines/parking/claims.ts";
 import { type Operation, readTxn } from "../machines/txn/command.ts";
 import { settled } from "../machines/txn/jobs.ts";
 import { isOnLog } from "../machines/txn/kinds.ts";
@@ -43,6 +43,7 @@ function partOf(operation: Operation): ScopePart {
 function claimOf(operation: Operation): Claim {
   const { kind, key } = operation;
   if (isOnLog(operation)) return logClaim(key);
+  if (kind === "multicast") return messagesClaim;
   if (kind === "etcd") return rangeClaim(etcdKeys);
   if ("suffix" in operation) return rangeClaim(addedRange(key));
   return "to" in operation ? rangeClaim({ from: key, to: operation.to }) : keyClaim(key);

@@ -93,7 +93,7 @@ class Commands implements Filter<CommandInfo> {
     const nameOf = (id: GroupId): string => groups.find((group) => group.id === id)?.name ?? String(id);
     const group = nameOf(delivery.group);
     const otherParts = delivery.siblings && new Map<number, Summary[]>();
-    for (const entry of delivery.siblings ?? []) {
+    for (const { entry } of delivery.siblings ?? []) {
       eachDelivered({ ...delivery, entry }, order, ({ major }, bytes, at, end) => {
         const part = summarize(bytes, at, end, nameOf);
         if (part !== null) otherParts!.set(major, [...otherParts!.get(major) ?? [], part]);

@@ -39,8 +39,11 @@ export interface MergedOptions {
 export interface Merging<E extends Positioned> {
   readonly groups: readonly GroupId[];
   readonly after: StartPoint;
-  /** Creates the filter of an unshared source. It is called again whenever the stream falls behind. */
-  readonly filter: (trimmed?: Trimmed) => Filter<E>;
+  /**
+   * Creates the filter of an unshared source. It is called again whenever the stream falls behind, or after
+   * `skip` has returned true.
+   */
+  readonly filter: (skip: Trimmed["skip"], trimmed?: Trimmed) => Filter<E>;
   /** Whether filters can recall the events of a trimmed part of the order. */
   readonly recalls?: boolean;
   /** A stream from the oldest event begins after this position at the earliest. */
@@ -211,7 +214,12 @@ class Merged<E extends Positioned> implements Subscriber {
       this.#ask(shared.source);
       return;
     }
-    const source = new Source(this.#context, filter(), { groups, after }, this);
+    const source = new Source(
+      this.#context,
+      filter(this.#beginAgain),
+      { groups, after },
+      this,
+    );
     if (after === "now" && shared === undefined && joinable !== null) {
       this.#join(new Shared(this.#context, source, { joinable, key: this.#key, hasCaughtUp: true }), "");
     } else this.#own = source;
@@ -230,6 +238,15 @@ class Merged<E extends Positioned> implements Subscriber {
     if (comparePositions(position, this.begunAfter) > 0) this.begunAfter = this.#boundary(position);
     return true;
   }
+
+  /** A source that only skipped the events would withhold them from the streams that come to share it. */
+  readonly #beginAgain = (position: Position): boolean => {
+    if (!this.#skip(position)) return false;
+    // Unlike `drop`, this must not wake the feed, which is taking an event.
+    this.#cancelConfirm();
+    [this.#droppedAfter, this.#caughtUpAt] = [this.begunAfter, null];
+    return true;
+  };
 
   /** There may have been no command at the position, and a reader that resumed from it would fail the history check. */
   #boundary(position: Position): Position {
@@ -313,6 +330,7 @@ class Merged<E extends Positioned> implements Subscriber {
       if (this.#droppedAfter !== null) this.#restart(this.#droppedAfter);
       const before = this.position;
       const event = this.#shared === null ? this.#own!.take() : this.#shared.take(this);
+      if (event === null && this.#droppedAfter !== null) continue;
       if (event !== null) {
         if (!this.#reserveFor(event, before)) return null;
         this.position = event.position;
@@ -324,7 +342,10 @@ class Merged<E extends Positioned> implements Subscriber {
         this.#sentCaughtUp = true;
         this.#isAdvancing = false;
         if (event !== null) this.#first.push(event);
-        const position = caughtUpAt > before ? caughtUpAt : before;
+        // An earlier position would promise the events that a stream from the oldest one has skipped.
+        const position = [caughtUpAt, before, formatPosition(this.begunAfter)].reduce((a, b) =>
+          a > b ? a : b
+        );
         this.#reported = parsePosition(position);
         return { kind: "caught-up", position };
       }
@@ -449,7 +470,10 @@ class Merged<E extends Positioned> implements Subscriber {
     [this.#shared, this.#droppedAfter, this.#caughtUpAt] = [null, null, null];
     shared?.leave(this);
     this.#ownAfter = latest(after, upTo);
-    this.#own = new Source(this.#context, filter(trimmed), { groups, after: this.#ownAfter }, this);
+    this.#own = new Source(this.#context, filter(this.#beginAgain, trimmed), {
+      groups,
+      after: this.#ownAfter,
+    }, this);
     this.#ask(this.#own);
     this.#feed.wake();
   }
@@ -465,7 +489,8 @@ class Merged<E extends Positioned> implements Subscriber {
   #restart(after: Position): void {
     this.#droppedAfter = null;
     const shared = this.#shared;
-    this.#shared = null;
+    this.#own?.close();
+    [this.#own, this.#shared] = [null, null];
     this.#begin(after);
     shared?.leave(this);
   }

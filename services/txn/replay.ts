@@ -3,7 +3,7 @@ import type { GroupId } from "../../core/ids.ts";
 import { comparePositions, start } from "../../core/position.ts";
 import type { Operation } from "../machines/txn/command.ts";
 import type { Failed } from "../machines/txn/decision.ts";
-import type { Done } from "../machines/txn/machine.ts";
+import type { Done, TxnResult } from "../machines/txn/machine.ts";
 import { forgotten } from "./errors.ts";
 
 /** The results of a replay, with each part of a range deletion once. Throws if a part is missing. */
@@ -30,6 +30,16 @@ export function distinctResults(
     throw forgotten();
   }
   return done;
+}
+
+/** See `Command.implied`. */
+export function impliedResult(part: readonly Operation[], isCommitted: boolean): TxnResult | undefined {
+  const operations = part.filter(({ kind }) => kind !== "check" && kind !== "unchanged" && kind !== "done");
+  if (!isCommitted) return operations.length === part.length ? { kind: "repeated" } : undefined;
+  const done = operations.flatMap(({ kind, number }) =>
+    kind === "put" || kind === "multicast" ? { kind, number } : []
+  );
+  return done.length === operations.length ? { kind: "done", done } : undefined;
 }
 
 /** Each failed check once, in order. A range that fails in several groups reports its newest version. */

@@ -47,6 +47,7 @@ import { parseOperand } from "../machines/txn/numbers.ts";
 import { addedRange, positionDigits } from "../machines/txn/ranges.ts";
 import type { EtcdAction } from "../machines/txn/etcd_action.ts";
 import type { RuleName } from "../machines/txn/updates.ts";
+import { isMessage } from "../machines/txn/kinds.ts";
 import { isRead } from "../machines/txn/reads.ts";
 
 /**
@@ -70,6 +71,7 @@ export type Step =
     | { readonly kind: "append"; readonly content: Content; readonly isLetter?: true }
     | { readonly kind: "enqueue"; readonly content: Content; readonly options: ParsedJobOptions }
     | { readonly kind: "cancel"; readonly id: string }
+    | { readonly kind: "multicast"; readonly groups: readonly string[]; readonly content: Content }
     /** Only a node sets `failures` and `isLetter`, when it dead-letters the job. */
     | { readonly kind: "done"; readonly consumer: string; readonly job: string; readonly failures?: string }
     | { readonly kind: "list"; readonly limit: number }
@@ -198,6 +200,27 @@ export abstract class Steps implements Txn<never> {
     );
   }
 
+  multicast(groups: readonly string[], value: Value): this {
+    if (
+      !Array.isArray(groups) || groups.length === 0 || [...groups].some((name) => typeof name !== "string")
+    ) {
+      throw new CarillonError("bad-request", "Cannot address groups: pass a list with at least one name");
+    }
+    // A listener resumes by position, so it could lose a second message at the same one.
+    if (this.#steps.some(isMessage)) {
+      throw new CarillonError(
+        "bad-request",
+        "Cannot add a second message to a transaction: it can send only one, so combine them",
+      );
+    }
+    return this.#add({
+      kind: "multicast",
+      key: "",
+      groups: [...new Set(groups)],
+      content: this.#content(value),
+    });
+  }
+
   cancel(log: string, id: string): this {
     return this.#add({ kind: "cancel", key: parseLogName(log), id: parseId(id) });
   }
@@ -309,7 +332,7 @@ export function isCheck({ kind }: Step): boolean {
   return kind === "check" || kind === "value" || kind === "unchanged" || kind === "done";
 }
 
-/** The keys that a step may touch. Not for a step on a log. */
+/** The keys that a step may touch. Not for a message, or a step on a log. */
 export function rangeOf(step: Step): KeyRange {
   const { kind, key } = step;
   if (kind === "add") return addedRange(key);
@@ -323,7 +346,8 @@ export function writes(steps: readonly Step[]): boolean {
 /** Whether the transaction needs disk space. */
 export function stores(steps: readonly Step[]): boolean {
   return steps.some((step) =>
-    step.kind === "add" || step.kind === "append" || step.kind === "enqueue" || setsKey(step)
+    step.kind === "add" || step.kind === "append" || step.kind === "enqueue" || isMessage(step) ||
+    setsKey(step)
   );
 }
 

@@ -159,24 +159,38 @@ inChromium("without a region, the others keep receiving, and a message to it is 
   expect((await heard()).flat()).not.toContain("too late");
 }, 120_000);
 
-inChromium("a message that is undecided when its region is lost arrives once, after the repair", async () => {
-  await send("warm", "fra", "sin");
-  await hasRow("fra, sin", "warm", "–", "warm");
-  // Faster than a visitor, so that fra has not noticed the loss.
-  await post("cut?region=sin");
-  await post("send?groups=fra,sin", "undecided");
-  await page.shows(".multicast .unknown", "is unknown: sin did not respond");
-  await page.shows(".received [data-region=fra]", "waits for sin");
-  await send("unaffected", "iad");
-  await hasRow("iad", "–", "unaffected", "–");
-  await page.click("Repair");
-  await hasRow("fra, sin", "undecided", "–", "undecided");
-  await eventually(async () => await page.text(".multicast .unknown") === "");
-  await send("afterwards", "fra", "sin");
-  await hasRow("fra, sin", "afterwards", "–", "afterwards");
-  expect((await heard()).filter((row) => row.includes("undecided")).length).toBe(1);
-  expect(page.errors).toEqual([]);
-}, 120_000);
+inChromium(
+  "transfers continue without a region, and its listener agrees with the others after the repair",
+  async () => {
+    const shared = async (region: string, other: string): Promise<number> =>
+      Number(RegExp(`(\\d+) with ${other}`).exec(await page.text(`[data-region=${region}] .shared`))?.[1]);
+    await send("warm", "fra", "sin");
+    await hasRow("fra, sin", "warm", "–", "warm");
+    // Faster than a visitor, so that fra has not noticed the loss.
+    await post("cut?region=sin");
+    await post("send?groups=fra,sin", "undecided");
+    await page.shows(".multicast .refused", "“undecided” to fra, sin: sin is down, so no group receives it");
+    const before = await shared("fra", "iad");
+    await until("more transfers", async () => await shared("iad", "fra") > before + 3, 60_000);
+    await page.shows("[data-region=iad] .transfers", "ms: ✗");
+    expect(await page.text("[data-region=fra] .transfers")).not.toContain("✗");
+    await send("meanwhile", "fra", "iad");
+    await hasRow("fra, iad", "meanwhile", "meanwhile", "–");
+
+    await page.click("Repair");
+    await page.shows("[data-region=sin] .transfers", /ms: \d/);
+    await send("afterwards", "fra", "sin");
+    await hasRow("fra, sin", "afterwards", "–", "afterwards");
+    await eventually(async () => {
+      const { listeners: [fra, iad, sin] } = await (await fetch(`${demo.url}/v1/demo/messages`))
+        .json() as Board;
+      return fra!.shared["sin"] === sin!.shared["fra"] && iad!.shared["sin"] === sin!.shared["iad"];
+    });
+    expect((await heard()).flat()).not.toContain("undecided");
+    expect(page.errors).toEqual([]);
+  },
+  120_000,
+);
 
 inChromium("without two regions, the third's listener waits for the global group", async () => {
   for (const region of ["iad", "sin"]) await post(`cut?region=${region}`);

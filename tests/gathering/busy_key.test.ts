@@ -6,13 +6,17 @@ import { startRegional } from "../harness/regional_cluster.ts";
 import { slow } from "../harness/slow.ts";
 
 slow.test(
-  "behind a long queue on a busy key, a linearizable scan times out, but delays writes only for a second",
+  "behind a long queue of transactions, a linearizable scan times out, but delays writes only for a second",
   reaching(["commit: a read lock is given up"], async () => {
     await using cluster = await startRegional({ regions: { eu: 1, us: 1 }, delayMs: () => 100 });
     const { kv, txn } = cluster.at("eu1");
     let isOver = false;
-    const writers = Array.from({ length: 14 }, async () => {
-      while (!isOver) await txn().get("eu/k").get("us/k").put("eu/k", "").put("us/k", "").commit();
+    // Each reads what another writes. On a single key, the entry node would keep the queue short.
+    const writers = Array.from({ length: 14 }, async (_, own) => {
+      const next = (own + 1) % 14;
+      while (!isOver) {
+        await txn().get(`eu/${own}`).get(`us/${own}`).put(`eu/${next}`, "").put(`us/${next}`, "").commit();
+      }
     });
     await cluster.sleep(2_000);
     let error: unknown;
@@ -25,7 +29,7 @@ slow.test(
       code: "timeout",
       message: expect.stringContaining('consistency "session"'),
     });
-    expect((await kv.scan({ consistency: "session" })).entries).toHaveLength(3);
+    expect((await kv.scan({ consistency: "session" })).entries).toHaveLength(2 * 14 + 1);
     isOver = true;
     await Promise.all(writers);
   }),

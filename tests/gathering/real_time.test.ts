@@ -14,6 +14,7 @@ import { headerBytes, kvService, stamp } from "../../services/machines/command.t
 import { encodeReadLock } from "../../services/machines/kv/command.ts";
 import { freesSpace } from "../../services/summary.ts";
 import type { Services } from "../../services/services.ts";
+import { arbiters, withArbiters } from "../harness/arbiter.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { sample } from "../harness/exhaustive.ts";
 import { slow } from "../harness/slow.ts";
@@ -25,10 +26,10 @@ const ab = { end: "c" };
 async function inRegions(
   replicas: "home" | "all",
   act: (cluster: Cluster) => Promise<void>,
-  { farMs = roundTripMs / 2, isSplit = false, hasEtcd = false } = {},
+  { farMs = roundTripMs / 2, isSplit = false, hasEtcd = false, complete = withMeta } = {},
 ): Promise<void> {
   const names = ["n1", "n2", "n3"];
-  const topology = withMeta(parseTopology({
+  const topology = complete(parseTopology({
     nodes: names.map((name) => ({ name })),
     groups: [
       isSplit ? [{ to: "a-u" }, { from: "a-u", to: "b" }] : [{ to: "b" }, ...hasEtcd ? [{ from: "e" }] : []],
@@ -197,12 +198,12 @@ slow.test("a read lock behind a blocked transaction does not block the rest of i
     const scan = cluster.at(1).kv.scan(ab).catch((error) => error);
     // The transaction is sent while the scan checks its first attempt.
     await cluster.sleep(2.5 * roundTripMs);
-    cluster.isolate([3]);
+    cluster.isolate([3, ...arbiters]);
     cluster.at(1).txn().put("a-held", "").put("c", "").commit().catch(() => {});
     await cluster.sleep(3_000);
     expect(await stop()).toBeWithin(500, 1_250);
     expect(await scan).toMatchObject({ code: "no-quorum", outcome: "none" });
-  }));
+  }, { complete: withArbiters }));
 
 /** Lets n1's clock jump past the timestamp that it has just proposed. */
 async function orderEarly(cluster: Cluster): Promise<void> {
@@ -343,7 +344,7 @@ slow.test("the read lock of one group expires if a transaction ahead of it is bl
     const { multiGroup } = cluster.running(1).orderer;
     const propose = multiGroup.propose.bind(multiGroup);
     multiGroup.propose = (part, refused) => {
-      if (part.groups.length === 1) cluster.isolate([3]);
+      if (part.groups.length === 1) cluster.isolate([3, ...arbiters]);
       propose(part, refused);
     };
     const scan = cluster.at(1).kv.scan(inA).catch((error) => error);
@@ -351,7 +352,7 @@ slow.test("the read lock of one group expires if a transaction ahead of it is bl
     expect(await writer()).toBeWithin(500, 1_250);
     expect(await scan).toMatchObject({ code: "no-quorum", outcome: "none" });
     await stop();
-  }));
+  }, { complete: withArbiters }));
 
 slow.test("a node that lags in one group reads both under contention", () =>
   inRegions("all", async (cluster) => {

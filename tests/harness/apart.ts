@@ -52,10 +52,10 @@ export class Apart {
   }
 
   /** Steps a node, if it is running. Its records are durable immediately. */
-  step(id: NodeId, input: Input): void {
+  step(id: NodeId, ...inputs: Input[]): void {
     const node = this.#cores.get(id);
     if (node === undefined) return;
-    node.core.step(input, { mono: this.now, wall: this.now * 1_000 });
+    for (const input of inputs) node.core.step(input, { mono: this.now, wall: this.now * 1_000 });
     const { send, sendAfterPersist, records, deliveries, wakeAt } = node.core.drain();
     node.wakeAt = wakeAt;
     for (const { to, message } of [...send, ...sendAfterPersist]) {

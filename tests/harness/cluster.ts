@@ -261,9 +261,20 @@ export class Cluster implements AsyncDisposable {
 
   /** Nothing passes between the two sets, until the returned function is called. */
   cut(nodes: readonly Node[], others: readonly Node[]): () => void {
+    const repairs = [this.cutOneWay(nodes, others), this.cutOneWay(others, nodes)];
+    return () => repairs.forEach((repair) => repair());
+  }
+
+  /** Adds to the delay of all packets from `senders` to `receiver`. */
+  slow(senders: readonly Node[], receiver: Node, byMs: Millis): void {
+    const to = this.machine(receiver).id;
+    for (const node of senders) this.#simulation!.network.slow(this.machine(node).id, to, byMs);
+  }
+
+  cutOneWay(senders: readonly Node[], receivers: readonly Node[]): () => void {
     const { network } = this.#simulation!;
-    const [near, far] = [nodes, others].map((side) => side.map((node) => this.machine(node).id));
-    const paths = near!.flatMap((a) => far!.flatMap((b) => [[a, b], [b, a]] as const));
+    const [near, far] = [senders, receivers].map((side) => side.map((node) => this.machine(node).id));
+    const paths = near!.flatMap((a) => far!.map((b) => [a, b] as const));
     for (const [from, to] of paths) network.cut(from, to);
     return () => paths.forEach(([from, to]) => network.mend(from, to));
   }

@@ -3,7 +3,7 @@
  * line. transcript.ts defines the language of the transcripts.
  */
 import { assert } from "../../core/assert.ts";
-import type { Cursor, Effects, Envelope, Input, JournalRecord } from "../../core/effects.ts";
+import type { Cursor, Effects, Envelope, Input, JournalRecord, Pace } from "../../core/effects.ts";
 import type { Entry } from "../../core/entry.ts";
 import type { GroupId, Instance, Lsn, Millis, NodeId, Now } from "../../core/ids.ts";
 import { defaultLimits, type Limits } from "../../core/limits.ts";
@@ -201,9 +201,9 @@ export class CoreEnv {
   }
 
   /** Proposes a command that can wait for the coordinator's next entry. */
-  defer(id: NodeId, group: GroupId, text: string): void {
+  defer(id: NodeId, group: GroupId, text: string, pace: Pace = "tick"): void {
     const payload = new TextEncoder().encode(text);
-    this.#step(id, { kind: "propose", group, ticket: ++this.#tickets, payload, canWait: true });
+    this.#step(id, { kind: "propose", group, ticket: ++this.#tickets, payload, pace });
   }
 
   /** The node has served a request whose timestamp is `aheadMs` from now. */

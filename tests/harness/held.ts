@@ -1,9 +1,17 @@
 /** Starts a cluster as if all its nodes had just been upgraded with a hold. */
-import { writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { holdMarker } from "../../edge/node/disk/markers.ts";
+import { baseLevel, currentLevel } from "../../services/call/levels/command_levels.ts";
 import type { ClusterOptions } from "./cluster.ts";
 
 export const holdFile = (level: number): string => `hold-level-${level}`;
+
+/** At the first, votes alone decide a multi-group command. At the second, its groups prepare it. */
+export const levels: number[] = [baseLevel, currentLevel];
+
+/** For a test that runs at both `levels`. */
+export function atLevel(level: number): Pick<ClusterOptions, "durability" | "runtime"> {
+  return level === currentLevel ? {} : heldAtLevel(level);
+}
 
 /** Only the first directory that is opened gets the file. */
 export function heldAtLevel(level: number): Pick<ClusterOptions, "durability" | "runtime"> {
@@ -14,8 +22,9 @@ export function heldAtLevel(level: number): Pick<ClusterOptions, "durability" | 
       ...own,
       async openDisk(path) {
         const disk = await own.openDisk(path);
-        if (!isPlaced) writeFileSync(join(path, holdFile(level)), "");
+        if (isPlaced) return disk;
         isPlaced = true;
+        await holdMarker.set(disk, level);
         return disk;
       },
     }),

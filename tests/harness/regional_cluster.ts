@@ -6,7 +6,9 @@
 import { parseTopology, type TopologyInput } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document/document.ts";
 import { currentLevel } from "../../services/call/levels/command_levels.ts";
+import { withArbiters } from "./arbiter.ts";
 import { Cluster, type ClusterOptions } from "./cluster.ts";
+import { atLevel } from "./held.ts";
 import { until } from "./until.ts";
 
 type Groups = NonNullable<TopologyInput["groups"]>;
@@ -19,12 +21,23 @@ export interface RegionalOptions extends ClusterOptions {
   /** Changes the groups. */
   readonly groups?: (groups: Groups) => Groups;
   readonly topology?: Pick<TopologyInput, "merge">;
+  /** See `withArbiters`. */
+  readonly hasArbiters?: boolean;
+  /** The command level. Below the current one, the upgrade is held. */
+  readonly level?: number;
 }
 
 /** Resolves when all nodes have `settled`. */
 export async function startRegional(options: RegionalOptions = {}): Promise<Cluster> {
-  const { regions: sizes = { ap: 1, eu: 1, us: 1 }, hasWitness = false, groups: changed, topology, ...rest } =
-    options;
+  const {
+    regions: sizes = { ap: 1, eu: 1, us: 1 },
+    hasWitness = false,
+    groups: changed,
+    topology,
+    hasArbiters,
+    level = currentLevel,
+    ...rest
+  } = options;
   const regions = Object.keys(sizes).sort();
   const namesIn = (region: string): string[] =>
     Array.from({ length: sizes[region]! }, (_, at) => region + (at + 1));
@@ -44,9 +57,12 @@ export async function startRegional(options: RegionalOptions = {}): Promise<Clus
     }],
   }));
   const founding = withMeta(parseTopology({ ...topology, nodes, groups: changed?.(groups) ?? groups }));
-  const cluster = await Cluster.start(founding, rest);
+  const cluster = await Cluster.start(hasArbiters ? withArbiters(founding) : founding, {
+    ...atLevel(level),
+    ...rest,
+  });
   try {
-    await Promise.all(cluster.names.map((name) => settled(cluster, name)));
+    await Promise.all(cluster.names.map((name) => settled(cluster, name, level)));
   } catch (error) {
     await cluster[Symbol.asyncDispose]();
     throw error;
@@ -54,13 +70,13 @@ export async function startRegional(options: RegionalOptions = {}): Promise<Clus
   return cluster;
 }
 
-/** Resolves when the node is ready, knows that all nodes run this release, and can look up logs. */
-export async function settled(cluster: Cluster, name: string): Promise<void> {
+/** Resolves when the node is ready, knows that all nodes have the command level, and can look up logs. */
+export async function settled(cluster: Cluster, name: string, level: number = currentLevel): Promise<void> {
   const node = cluster.node(name);
   await cluster.ready(name);
   await until(
     `${name} knows that all nodes are upgraded`,
-    async () => (await node.status()).commandLevel === currentLevel,
+    async () => (await node.status()).commandLevel === level,
   );
   await node.logs();
 }

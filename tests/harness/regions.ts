@@ -23,7 +23,7 @@ export class Regions implements AsyncDisposable {
   static async start(
     names: readonly string[],
     { isSparse = false, nodesEach = 3, keysOf, ...options }:
-      & Pick<ClusterOptions, "command" | "middlebox" | "parent">
+      & Pick<ClusterOptions, "command" | "delays" | "middlebox" | "parent">
       & {
         isSparse?: boolean;
         nodesEach?: number;
@@ -42,7 +42,7 @@ export class Regions implements AsyncDisposable {
       ...options,
       nodes: names.length * nodesEach,
       regions: names.flatMap((name) => Array<string>(nodesEach).fill(name)),
-      delays: new Map(pairsOf(names).map(([a, b]) => [`${a}-${b}`, roundTripMs(a, b) / 2])),
+      delays: options.delays ?? new Map(pairsOf(names).map(([a, b]) => [`${a}-${b}`, roundTripMs(a, b) / 2])),
       groups,
     });
     const regions = new Regions(names, cluster, isSparse);

@@ -9,6 +9,7 @@
  *   propose n3 g1[,g2] ship 42   proposes; nothing travels yet
  *   part n1 g1 2.5 a b           as a delegate, proposes a batch of commands whose timestamp is 2.5 ms ahead
  *   defer n1 g1 text             proposes a command that can wait for the next entry
+ *   hold n1 g1 text              the same, but it waits up to 100 ms
  *   follow n1 2                  n1's next commands must follow a timestamp that is 2 ms ahead
  *   deliver [n1>n2] [to=n2] [from=n1] [kind=vote] [until=persisted:n2]
  *                                delivers messages on their way, and those that follow (of the path, …)
@@ -95,6 +96,9 @@ class Story {
         return false;
       case "defer":
         this.env.defer(nodeOf(words[0]), groupOf(words[1]), words.slice(2).join(" "));
+        return false;
+      case "hold":
+        this.env.defer(nodeOf(words[0]), groupOf(words[1]), words.slice(2).join(" "), "entry");
         return false;
       case "follow":
         this.env.follow(nodeOf(words[0]), Number(words[1]));

@@ -5,7 +5,7 @@
 import type { Attempt } from "../../core/multi_group.ts";
 import { Host } from "../../edge/node/host/host.ts";
 import { AtomicCommit } from "../../services/commit/commit.ts";
-import { headerBytes, kvService } from "../../services/machines/command.ts";
+import { kvService, preparesBit, requestOf, stamp } from "../../services/machines/command.ts";
 
 /** For each part, the whole command, which every group got. */
 const wholes = new WeakMap<Uint8Array, Uint8Array>();
@@ -27,11 +27,9 @@ export function asUnvoted(attempt: Attempt): Attempt {
   const { groups, at, payloads, delegatedBy } = attempt;
   const parts = payloads.get(groups[0]!);
   if (delegatedBy !== undefined || parts![0]![0] === kvService) return attempt;
-  const commands = parts!.map((part) => {
-    const whole = wholes.get(part)!.slice();
-    whole.set(part.subarray(0, headerBytes));
-    return whole;
-  });
+  const commands = parts!.map((part) =>
+    stamp(wholes.get(part)!.slice(), part[0]!, requestOf(part, 0) % preparesBit)
+  );
   return { groups, at, payloads: new Map(groups.map((group) => [group, commands])) } as Omit<
     Attempt,
     "hasCommitVotes"

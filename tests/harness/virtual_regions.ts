@@ -8,7 +8,7 @@ import { Cluster } from "./cluster.ts";
 
 /** One way. */
 export const farMs = 40;
-const nearMs = 0.25;
+export const nearMs = 0.25;
 /** By then, the links that were opened on demand have closed. */
 export const quietMs = 16_000;
 

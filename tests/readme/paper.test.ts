@@ -14,9 +14,9 @@ const codeIn = (language: string): string[] =>
 
 test("the page's code is the example's", () => {
   const unindented = (text: string): string => text.replace(/^ +/gm, "");
-  const source = ["order.ts", "bank.ts"]
+  const source = ["order.ts", "bank.ts", "outage.ts"]
     .map((file) => unindented(readFileSync(join(root, "examples/paper", file), "utf8"))).join("");
-  expect(codeIn("ts")).toHaveLength(3);
+  expect(codeIn("ts")).toHaveLength(4);
   expect(codeIn("ts").filter((code) => !source.includes(unindented(code)))).toEqual([]);
 });
 
@@ -42,15 +42,23 @@ slow.test("the page's command prints what the page shows, and leaves no file", a
     expect([await example.exited, errors, readdirSync(temporary)]).toEqual([0, "", []]);
     expect(sameInEveryRun(printed)).toBe(sameInEveryRun(codeIn("text").join("\n")));
     expect(printed).not.toMatch(/^three separate messages: +600( 600){5}$/m);
+    const row = (label: string): string => RegExp(`^${label} +(.*)`, "m").exec(printed)![1]!;
+    expect(row("balance")).toBe(row("by the messages"));
+    // After the first second of the outage, only fra and iad commit.
+    const outage = printed.slice(printed.indexOf("sin is cut off"), printed.indexOf("sin is back"));
+    expect(outage).toMatch(/ [1-9]\d* +0 +0$/m);
   } finally {
     rmSync(temporary, { recursive: true });
   }
 }, 120_000);
 
-/** Removes the order of the concurrent messages, the number of transfers, and the totals that have no guarantee. */
+/** Removes the order of the concurrent messages, and the figures that depend on timing. */
 function sameInEveryRun(output: string): string {
   return output
     .replace(/(^( *\w+>\w+)+\n)+/m, (rows) => `${rows.trimEnd().split("\n").sort().join("\n")}\n`)
+    .replace(/( {2,}-?\d+){3}$/gm, " figures")
+    .replace(/took [\d.]+ s/, "took a while")
+    .replace(/of [1-9]\d* payments/, "of some payments")
     .replace(/during [1-9]\d* transfers/, "during some transfers")
     .replace(/(?<=^three separate messages: +)\d+( \d+){5}$/m, "any");
 }

@@ -6,6 +6,7 @@ import type { CarillonError } from "../../core/errors.ts";
 import type { Services } from "../../services/services.ts";
 import { demand } from "../sim/oracle/violation.ts";
 import type { Prng } from "../sim/prng.ts";
+import type { Configuration } from "./configuration.ts";
 import { drawPaths, pathsBetween } from "./cuts.ts";
 import type { Layout } from "./layout.ts";
 import type { Regions } from "./order.ts";
@@ -19,13 +20,20 @@ const slackMs = 100;
 const detourMs = 2_500;
 /** So many calls on the same data overlap that a round between the groups for each would exceed the bound. */
 const burstCalls = 16;
+/** By how much the loss of a region may delay a call that does not need it. */
+export const pauseMsMax = 3_000;
+/** The pause between two calls of the steady load. */
+const loadMs = 70;
 
 type Act = (services: Services) => Promise<unknown>;
 
 export interface Stage extends Environment {
   readonly regions: Regions;
   readonly layout: Layout;
-  readonly counts: { bounded: number; bridged: number };
+  readonly configuration: Configuration;
+  readonly counts: Record<"bounded" | "bridged" | "spared" | "outages" | "probes" | "blocked", number>;
+  /** No path is cut, nothing is parked, and the arbiter has forgotten everything. */
+  readonly isQuiet: boolean;
   /** Whether the listener at the group's witness has received the message. */
   hasHeard(group: number, text: string): boolean;
 }
@@ -46,7 +54,94 @@ export class Independence {
 
   async check(): Promise<void> {
     this.#stage.regions.calm();
+    if (this.#stage.configuration.arbitrates && this.#prng.chance(0.4)) return await this.#underLoad();
     await (this.#prng.chance(0.6) ? this.#withoutRegion() : this.#acrossCut());
+  }
+
+  /** Region c is lost while all three have sales and messages in common, and returns. The others may only pause. */
+  async #underLoad(): Promise<void> {
+    const [a, b, c, prng] = [this.#a, this.#b, this.#c, this.#prng];
+    const { loop, regions, layout, counts, isPaced } = this.#stage;
+    for (const group of isPaced ? [a, b, c] : []) regions.logs.get(group)!.queuedMs = prng.pick([5, 8, 15]);
+    const routes = [[a], [b], [a, b], [a, c], [b, c], [a, b, c]];
+    // A call for one group would be forwarded, perhaps to a replica in c, and then be in flight there.
+    const entries = routes.map((groups) => prng.pick(this.#stage.entryNodes(groups, groups.length > 1)));
+    await Promise.all(routes.map((groups, at) => this.#warm(entries[at]!, groups)));
+    const sales: { readonly id: string; readonly groups: readonly number[]; readonly outcome: string }[] = [];
+    const send = async (turn: number, copy: number): Promise<void> => {
+      const [groups, node] = [routes[turn % routes.length]!, entries[turn % routes.length]!];
+      const [id, isSale, began] = [`probe ${turn}.${copy}`, prng.chance(0.6), loop.queue.now];
+      const act: Act = (services) =>
+        isSale
+          ? groups.reduce(
+            (txn, group) => txn.sum(`${group}/probe/sold`).append(`probe${group}`, id),
+            services.txn(),
+          )
+            .commit()
+          : services.multicast(groups.map((group) => `g${group}`), id);
+      const isSpared = !groups.includes(c) && !layout.nodesIn(c).includes(node);
+      const error = isSpared
+        ? await this.#bounded(`with g${c} lost (${how}), ${id} for ${groups}`, node, act, pauseMsMax)
+        : await this.#try(node, act);
+      if (isSale) return void sales.push({ id, groups, outcome: error?.outcome ?? "applied" });
+      if (error !== null) return;
+      await loop.sleep(Math.max(began + pauseMsMax - loop.queue.now, 0) + this.#boundMs);
+      const deaf = groups.find((group) => group !== c && !this.#stage.hasHeard(group, id));
+      demand(
+        deaf === undefined,
+        "independence",
+        () => `with g${c} lost (${how}), g${deaf} has not delivered ${id}`,
+      );
+    };
+    const how = prng.pick(["down", "down and cut", "cut", "mute", "deaf"] as const);
+    const [lostAt, calls] = [prng.between(6, 12), [] as Promise<void>[]];
+    let bringBack = (): void => {};
+    for (let turn = 0; turn < lostAt + 2_500 / loadMs; turn++) {
+      if (turn === lostAt) bringBack = this.#lose(c, how);
+      for (let copy = 0; copy < (isPaced ? 4 : 1); copy++) {
+        calls.push(send(turn, copy).catch((error) => loop.fail(error)));
+      }
+      await loop.sleep(prng.range(0, 2 * loadMs));
+    }
+    await loop.sleep(pauseMsMax + this.#boundMs);
+    bringBack();
+    await Promise.all(calls);
+    for (let quiet = 0; quiet < 3; quiet = this.#stage.isQuiet ? quiet + 1 : 0) await loop.sleep(400);
+    const logs = new Map<number, readonly string[]>();
+    for (const group of [a, b, c]) {
+      const { records } = await this.#stage.at(
+        layout.witnessOf(group),
+        (node) => node.log(`probe${group}`).read({ from: 0, limit: 1_000 }),
+      );
+      logs.set(group, records.map((record) => record.text()));
+    }
+    for (const { id, groups, outcome } of sales) {
+      const found = groups.map((group) => logs.get(group)!.filter((text) => text === id).length);
+      const expected = outcome === "unknown" ? Math.min(found[0]!, 1) : outcome === "none" ? 0 : 1;
+      demand(
+        found.every((count) => count === expected),
+        "serial",
+        () => `${id} for ${groups} has the outcome ${outcome}, and the logs have it ${found} times`,
+      );
+    }
+    counts.spared++;
+  }
+
+  /** Returns the repair. A mute region sends nothing, and a deaf one receives nothing. */
+  #lose(group: number, how: "down" | "down and cut" | "cut" | "mute" | "deaf"): () => void {
+    const { loop, regions, layout, configuration } = this.#stage;
+    const [log, inside] = [regions.logs.get(group)!, layout.nodesIn(group)];
+    const outside = layout.topology.nodes.map(({ id }) => id).filter((id) => !inside.includes(id));
+    if (how.startsWith("down")) log.downSince = loop.queue.now;
+    if (this.#prng.chance(1 / 3)) configuration.elect();
+    const mend = regions.cuts.add([
+      ...how === "down" || how === "deaf" ? [] : pathsBetween(inside, outside),
+      ...how === "down" || how === "mute" ? [] : pathsBetween(outside, inside),
+    ]);
+    return () => {
+      mend();
+      log.comeBack();
+    };
   }
 
   /** Region c is lost while a has a transaction and a message in common with it. That must not delay a and b. */
@@ -127,20 +222,21 @@ export class Independence {
     await this.#stage.loop.sleep(this.#boundMs);
   }
 
-  async #bounded(what: string, node: number, act: Act): Promise<void> {
+  async #bounded(what: string, node: number, act: Act, pauseMs: number = 0): Promise<null> {
     const { loop: { queue }, counts } = this.#stage;
     const began = queue.now;
     const error = await this.#try(node, act);
     const ms = Math.round(queue.now - began);
     demand(
-      error === null && ms <= this.#boundMs,
+      error === null && ms <= this.#boundMs + pauseMs,
       "independence",
       () =>
-        `${what} at n${node} takes ${ms} ms, and may take ${Math.round(this.#boundMs)}: ${
+        `${what} at n${node} takes ${ms} ms, and may take ${Math.round(this.#boundMs + pauseMs)}: ${
           error?.message ?? "it succeeds"
         }`,
     );
     counts.bounded++;
+    return null;
   }
 
   #try(node: number, act: Act): Promise<CarillonError | null> {

@@ -7,11 +7,16 @@ import { type Entry, packCommands } from "../../core/entry.ts";
 import { CarillonError } from "../../core/errors.ts";
 import { type GroupId, type NodeId, type Origin, origin } from "../../core/ids.ts";
 import { lanesOf } from "../../core/lanes.ts";
-import type { Miss } from "../../core/effects.ts";
+import type { Miss, Pace } from "../../core/effects.ts";
 import { isMissed, packMultiGroup } from "../../core/multi_group.ts";
 import { commandPosition, comparePositions, type Position, start } from "../../core/position.ts";
-import type { Topology } from "../../core/topology.ts";
-import type { MultiGroupOrderer, SubscribeOptions, Subscription } from "../../services/replica/orderer.ts";
+import { allGroups, metaId, type Topology } from "../../core/topology.ts";
+import type {
+  GroupOutage,
+  MultiGroupOrderer,
+  SubscribeOptions,
+  Subscription,
+} from "../../services/replica/orderer.ts";
 import type { Prng } from "../sim/prng.ts";
 import type { Loop } from "../world/loop.ts";
 import { IdleOrderer } from "../harness/idle_orderer.ts";
@@ -19,6 +24,8 @@ import { Cuts } from "./cuts.ts";
 
 /** Time until other nodes detect that a group is down. */
 const leaseMs = 400;
+/** How long the paces `entry` and `followed` wait for the next entry, as in the core. */
+const [heldMs, followedMs] = [100, 150];
 
 /** Node i is in region i, and so is group i. */
 export class Regions {
@@ -47,7 +54,9 @@ export class Regions {
     this.#farthestMs = prng.pick([1, 30, 90]);
     this.cuts = new Cuts(loop);
     const skewMs = this.skewMs = prng.pick([0, 5, 60, 60]);
-    for (const { id } of topology.groups) this.logs.set(id, new GroupLog(this, id, prng.range(0, skewMs)));
+    for (const { id } of allGroups(topology)) {
+      this.logs.set(id, new GroupLog(this, id, prng.range(0, skewMs)));
+    }
   }
 
   /** The longest between two nodes. */
@@ -58,10 +67,16 @@ export class Regions {
 
   calm(): void {
     [this.isCalm, this.noteLoss] = [true, 0];
+    for (const log of this.logs.values()) log.queuedMs = 0;
+  }
+
+  /** Paths and distances take a group for the node that coordinates it. */
+  nodeOf(place: NodeId | GroupId): NodeId {
+    return place === metaId ? this.topology.meta!.acceptors[0]! : place;
   }
 
   distanceMs(from: number, to: number): number {
-    const [a, b] = [this.homes.get(from) ?? from, this.homes.get(to) ?? to];
+    const [a, b] = [this.homes.get(from) ?? this.nodeOf(from), this.homes.get(to) ?? this.nodeOf(to)];
     const pair = Math.min(a, b) * 100 + Math.max(a, b);
     if (!this.#distances.has(pair)) {
       this.#distances.set(pair, a === b ? 0.5 : this.prng.range(0.5, this.#farthestMs));
@@ -80,7 +95,15 @@ export class Regions {
 
   /** Whether the node has given up on the group's coordinator. */
   isHeadless(node: NodeId, group: GroupId): boolean {
-    return this.logs.get(group)!.isHeadless || this.cuts.apartMs(node, group) > leaseMs;
+    return this.silentMs(node, group) > leaseMs;
+  }
+
+  silentMs(node: NodeId, group: GroupId): number {
+    const { now } = this.loop.queue;
+    return Math.max(
+      now - (this.logs.get(group)!.downSince ?? now),
+      this.cuts.apartMs(node, this.nodeOf(group)),
+    );
   }
 
   travel(from: number, to: number, arrive: () => void): void {
@@ -89,7 +112,7 @@ export class Regions {
 
   /** Like `travel`, but waits while the path is cut. */
   deliver(from: number, to: number, arrive: () => void): void {
-    this.travel(from, to, () => this.cuts.whenOpen(from, to, arrive));
+    this.travel(from, to, () => this.cuts.whenOpen(this.nodeOf(from), this.nodeOf(to), arrive));
   }
 }
 
@@ -97,6 +120,11 @@ class GroupLog {
   readonly entries: Entry[] = [];
   /** Null while the group is up. */
   downSince: number | null = null;
+  /** How long a command for this group alone waits at the coordinator. */
+  queuedMs = 0;
+  /** The last entry that is left to the next one to announce. */
+  followed = -1;
+  #dequeuedAt = 0;
   readonly #regions: Regions;
   readonly #id: GroupId;
   readonly #skewMs: number;
@@ -112,13 +140,16 @@ class GroupLog {
     return 1_000_000 + Math.floor((this.#regions.loop.queue.now + this.#skewMs) * 1_000);
   }
 
-  get isHeadless(): boolean {
-    return this.downSince !== null && this.#regions.loop.queue.now > this.downSince + leaseMs;
-  }
-
   whenUp(act: () => void): void {
     if (this.downSince === null) act();
     else this.#postponed.push(act);
+  }
+
+  enqueue(act: () => void): void {
+    const { queue } = this.#regions.loop;
+    this.#dequeuedAt = Math.max(this.#dequeuedAt, queue.now + this.queuedMs);
+    if (this.#dequeuedAt === queue.now) this.whenUp(act);
+    else queue.at(this.#dequeuedAt, () => this.whenUp(act));
   }
 
   comeBack(): void {
@@ -140,11 +171,18 @@ class GroupLog {
     this.#floor = Math.max(this.#floor, stamp);
   }
 
-  /** Returns the entry's timestamp. */
-  append(from: Origin, bytes: Uint8Array, proposedStamp: number | null = null, count = 1): number {
+  /** Returns the entry's timestamp. `isFollowed`: only the coordinator learns it at once. */
+  append(
+    from: Origin,
+    bytes: Uint8Array,
+    proposedStamp: number | null = null,
+    count = 1,
+    isFollowed = false,
+  ): number {
     const stamp = Math.max(this.#floor + 1, proposedStamp ?? this.clock);
     this.#floor = stamp + count - 1;
     const instance = this.entries.length + 1;
+    if (isFollowed) this.followed = instance;
     const batch = {
       origin: from,
       sequence: instance,
@@ -163,12 +201,16 @@ class GroupLog {
       batches: [batch],
     });
     for (const orderer of this.#regions.orderers.values()) {
-      this.#regions.deliver(
-        this.#id,
-        orderer.self,
-        () => this.whenUp(() => orderer.learn(this.#id, instance)),
-      );
+      const announce = (): void =>
+        this.#regions.deliver(
+          this.#id,
+          orderer.self,
+          () => this.whenUp(() => orderer.learn(this.#id, instance)),
+        );
+      if (isFollowed && orderer.self !== this.#id) this.#regions.loop.queue.after(followedMs, announce);
+      else announce();
     }
+    this.#regions.orderers.get(this.#regions.nodeOf(this.#id))?.release(this.#id);
     return stamp;
   }
 }
@@ -192,22 +234,50 @@ export class ModelOrderer extends IdleOrderer {
   readonly #learned = new Map<GroupId, number>();
   readonly #readings = new Set<Reading>();
   readonly #listeners: ((from: NodeId, bytes: Uint8Array) => void)[] = [];
+  /** By group, the commands with the pace `entry`. They are lost with the process. */
+  readonly #held = new Map<GroupId, Uint8Array[]>();
   #observed = 0;
   readonly #missListeners: ((miss: Miss) => void)[] = [];
 
   constructor(regions: Regions, self: NodeId, incarnation: number) {
     super(self, regions.topology, origin(self, incarnation));
     this.#regions = regions;
+    // A real node has the recorded upgrade on its disk.
+    const earlier = regions.orderers.get(self);
+    if (earlier !== undefined) this.#learned.set(metaId, earlier.#learned.get(metaId) ?? 0);
     regions.orderers.set(self, this);
     for (const [group, log] of regions.logs) {
-      log.whenUp(() => regions.cuts.whenOpen(group, self, () => this.learn(group, log.entries.length)));
+      log.whenUp(() =>
+        regions.cuts.whenOpen(regions.nodeOf(group), self, () => this.learn(group, log.entries.length))
+      );
     }
   }
 
-  override propose(group: GroupId, payload: Uint8Array, refused: (error: CarillonError) => void): void {
+  override propose(
+    group: GroupId,
+    payload: Uint8Array,
+    refused: (error: CarillonError) => void,
+    _withinMs?: number,
+    pace?: Pace,
+  ): void {
     if (this.#refuses([group], refused)) return;
-    const [log, bytes] = [this.#regions.logs.get(group)!, packCommands([payload])];
-    this.#regions.deliver(this.self, group, () => log.whenUp(() => log.append(this.origin, bytes)));
+    const held = this.#held.get(group) ?? [];
+    this.#held.set(group, held);
+    held.push(payload);
+    if (pace !== "entry") {
+      this.release(group, pace === "followed" && held.length === 1 && this.self === group);
+    } else {this.#regions.loop.queue.after(heldMs, () =>
+        this.#held.get(group) === held && this.release(group));}
+  }
+
+  /** Sends the commands that wait for an entry. */
+  release(group: GroupId, isFollowed = false): void {
+    const [log, held] = [this.#regions.logs.get(group)!, this.#held.get(group)];
+    if (!this.#held.delete(group) || !this.isAlive) return;
+    this.#regions.deliver(this.self, group, () =>
+      log.enqueue(() => {
+        for (const payload of held!) log.append(this.origin, packCommands([payload]), null, 1, isFollowed);
+      }));
   }
 
   override readonly multiGroup: MultiGroupOrderer = {
@@ -246,7 +316,7 @@ export class ModelOrderer extends IdleOrderer {
       const grain = this.#regions.isCalm ? 1 : this.#regions.prng.pick([1, 1, 1, 1, 50_000]);
       return this.#isHeadless(group)
         ? null
-        : { coordinator: group, earliest: Math.ceil(earliest / grain) * grain };
+        : { coordinator: this.#regions.nodeOf(group), earliest: Math.ceil(earliest / grain) * grain };
     },
     // Nodes may disagree about the lanes, and then propose the same timestamps.
     lanes: () => lanesOf(this.topology, this.#regions.isCalm ? this.self : 1),
@@ -302,9 +372,12 @@ export class ModelOrderer extends IdleOrderer {
     const answer = (): void => {
       log.promise(atLeast?.major ?? 0);
       const upTo = log.entries.length;
+      const isFollowed = log.followed === upTo;
       this.#regions.deliver(reading.group, this.self, () => {
         reading.waiting.add({ upTo, confirmed: (position) => isWanted && confirmed(position) });
-        this.pump();
+        // A reader does not wait for the entry that follows.
+        if (isFollowed) this.learn(reading.group, upTo);
+        else this.pump();
       });
     };
     // A batch that waits for this very timestamp goes first.
@@ -350,7 +423,14 @@ export class ModelOrderer extends IdleOrderer {
   }
 
   override coordinatorOf(group: GroupId): NodeId {
-    return this.#isHeadless(group) ? 0 : group;
+    return this.#isHeadless(group) ? 0 : this.#regions.nodeOf(group);
+  }
+
+  /** Only the arbiter's is modelled. */
+  override outage(group: GroupId): GroupOutage | null {
+    if (group !== metaId || !this.#isHeadless(group)) return null;
+    const forMs = this.#regions.silentMs(this.self, group);
+    return { forMs, missing: [this.#regions.nodeOf(group)], confirmsReads: false };
   }
 
   override tell(nodes: readonly NodeId[], bytes: Uint8Array): void {

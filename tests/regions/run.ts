@@ -5,6 +5,7 @@
  * regional outage must not affect other regions, and no group's log may hold the data of another.
  *
  * A *crossing* seed has more clients, on hot keys, and partial partitions. It ends with the checks in independence.ts.
+ * A *paced* seed has named regions, bursts of calls and logs that queue.
  */
 import process from "node:process";
 import { CarillonError } from "../../core/errors.ts";
@@ -12,13 +13,13 @@ import { comparePositions, formatPosition, parsePosition } from "../../core/posi
 import { reasonOf } from "../../core/reasons.ts";
 import { groupById } from "../../core/topology.ts";
 import { decodeCbor, encodeCbor } from "../../edge/codec/cbor.ts";
-import type { Txn } from "../../services/api.ts";
 import type { Replica } from "../../services/replica/replica.ts";
 import { createServices, type Services } from "../../services/services.ts";
 import { demand, Violation } from "../sim/oracle/violation.ts";
 import { Prng } from "../sim/prng.ts";
 import { Loop } from "../world/loop.ts";
 import { jumpingClock } from "./clock.ts";
+import { Configuration, drawKind, withConfiguration } from "./configuration.ts";
 import { drawPaths } from "./cuts.ts";
 import { type Call, type Change, checkHistory, type Serial } from "./history.ts";
 import { Independence, type Stage } from "./independence.ts";
@@ -29,6 +30,7 @@ import { Readiness } from "./readiness.ts";
 import { checkRealTime } from "./real_time.ts";
 import { checkResidency } from "./residency.ts";
 import { ModelOrderer, Regions } from "./order.ts";
+import { Outages } from "./outages.ts";
 import { logOf, User } from "./users.ts";
 
 export interface Outcome {
@@ -112,10 +114,13 @@ class Run implements Stage {
     cuts: 0,
     bounded: 0,
     bridged: 0,
+    spared: 0,
   };
   isClosing = false;
   readonly isHot: boolean;
   readonly isRelaxed: boolean;
+  readonly isPaced: boolean;
+  readonly isBlind: boolean;
   readonly #prng: Prng;
   readonly #groups: readonly number[];
   readonly regions: Regions;
@@ -131,30 +136,41 @@ class Run implements Stage {
   readonly #isRoomy: boolean;
   readonly #readiness: Readiness;
   readonly #digests = new Map<string, string>();
-  /** A command may still be reported as blocked shortly after the group is back. */
-  readonly #wereLost = new Set<string>();
+  readonly configuration: Configuration;
+  readonly #outages: Outages;
   #incarnations = 0;
 
   constructor(seed: number, isApart: boolean, isCrossing: boolean) {
     this.isHot = isCrossing;
     const prng = this.#prng = new Prng(seed).split("regions");
     this.isRelaxed = prng.split("relaxed").chance(2 / 3);
+    this.isPaced = isApart && prng.split("paced").chance(0.7);
+    this.isBlind = this.isPaced && !isCrossing && prng.split("blind").chance(0.4);
     this.#isRoomy = prng.split("roomy").chance(1 / 3);
     const groups = this.#groups = Array.from(
       { length: prng.pick([isCrossing ? 3 : 2, 3, 3, 4]) },
       (_, index) => index + 1,
     );
-    this.layout = isApart ? layoutApart(prng, groups) : layoutTogether(prng, groups);
-    this.regions = new Regions(this.loop, prng.split("order"), this.layout.topology);
+    this.layout = isApart ? layoutApart(prng, groups, this.isPaced) : layoutTogether(prng, groups);
+    const kind = drawKind(prng.split("configuration"));
+    const topology = withConfiguration(this.layout.topology, kind, groups.length + 1);
+    this.regions = new Regions(this.loop, prng.split("order"), topology);
+    const nodes = (): Services[] => Array.from(this.#nodes.values(), ({ services }) => services);
+    this.configuration = new Configuration(kind, this.regions, nodes);
+    this.#outages = new Outages(this, prng, groups);
     if (isApart) {
       this.regions.noteLoss = prng.pick([0, 0.02, 0.1]);
       this.regions.noteDuplication = prng.pick([0, 0.1]);
     }
     this.#readiness = new Readiness(this.regions, (group) => this.#witnessOf(group));
     this.#commitsKept = prng.pick([1, 1, 8]);
-    for (const group of isCrossing ? groups : []) {
+    for (const group of isCrossing || this.isPaced ? groups : []) {
       for (const node of this.layout.nodesIn(group)) this.regions.homes.set(node, group);
     }
+  }
+
+  get isQuiet(): boolean {
+    return this.regions.cuts.isEmpty && this.#parked().length === 0 && this.configuration.isQuiet;
   }
 
   hasHeard(group: number, text: string): boolean {
@@ -178,7 +194,7 @@ class Run implements Stage {
   }
 
   #isWitness(node: number): boolean {
-    return !this.#groups.includes(node);
+    return node > this.#groups.length && node <= 2 * this.#groups.length + 1;
   }
 
   at<T>(node: number, call: (services: Services) => Promise<T>): Promise<T> {
@@ -199,22 +215,17 @@ class Run implements Stage {
   }
 
   async #play(): Promise<void> {
-    const [prng, { loop }] = [this.#prng, this];
+    const [prng, { loop, configuration }] = [this.#prng, this];
     for (const { id } of this.layout.topology.nodes) this.#start(id);
+    const upgrade = (): Promise<void> => configuration.finishUpgrade(this.#witnessOf(1));
+    if (configuration.kind === "upgraded") await upgrade();
     for (const name of ["l", "probe"]) {
       await Promise.all(
         this.#groups.map((id) => this.#witnessOf(id).log(`${name}${id}`).create({ group: `g${id}` })),
       );
     }
     const { isApart, witnessOf } = this.layout;
-    for (const group of isApart ? this.#groups : [1]) {
-      this.#watch(
-        witnessOf(group),
-        isApart ? `${group}/` : "",
-        formatPosition({ major: 0, group: 0, minor: 0 }),
-      );
-    }
-    this.#fullWatches = [...this.#watches];
+    if (!this.isBlind) this.#watchAll();
     for (const group of this.#groups) this.#listen(witnessOf(group), [group]);
     if (this.isHot) this.#listen(1, [1]);
     // The model has no merge, so only a node that gathers can subscribe to several groups.
@@ -229,13 +240,17 @@ class Run implements Stage {
         new User(this, prng.split(`user ${index}`), this.#groups, versions).run(`u${index}`, thinkMs),
     );
     for (const user of users) this.#background(user);
-    const end = loop.queue.now + 2_000;
-    while (loop.queue.now < end && this.calls.length < 100) await this.#injectFault();
+    if (configuration.kind === "upgrading") this.#background(loop.sleep(prng.range(0, 500)).then(upgrade));
+    for (const group of this.isPaced ? this.#groups : []) this.#queue(group);
+    // The periods need some samples to grow before the first fault.
+    for (let turn = 0; this.isPaced && turn < 40 && this.calls.length < 120; turn++) await loop.sleep(20);
+    const [end, callsMax] = [loop.queue.now + 2_000, this.isPaced ? 250 : 100];
+    while (loop.queue.now < end && this.calls.length < callsMax) await this.#injectFault();
     this.isClosing = true;
     await Promise.all(users);
+    if (this.isBlind) this.#watchAll();
     // Wait until abandoned calls have been ordered and executed by every replica.
-    const isQuiet = (): boolean => this.regions.cuts.isEmpty && this.#parked().length === 0;
-    for (let quiet = 0; quiet < 3; quiet = isQuiet() ? quiet + 1 : 0) await loop.sleep(400);
+    for (let quiet = 0; quiet < 3; quiet = this.isQuiet ? quiet + 1 : 0) await loop.sleep(400);
     await this.#check();
     if (this.isHot) await new Independence(this, prng, this.#groups).check();
   }
@@ -251,6 +266,7 @@ class Run implements Stage {
       },
       encodeCbor,
       decodeCbor,
+      levelHold: this.configuration.hold,
       peers: new ModelTransport(this.regions, orderer),
       limits: {
         historyBytes: this.#isWitness(node) ? roomy : this.#prng.pick([this.#isRoomy ? roomy : 1_500, roomy]),
@@ -265,10 +281,12 @@ class Run implements Stage {
     const [prng, { loop }] = [this.#prng, this];
     await loop.sleep(prng.range(0, 40 + 3 * this.regions.distanceMs(1, 2)));
     this.#compare();
-    const node = prng.pick(this.#groups);
+    const home = prng.pick(this.#groups);
+    const node = this.isPaced && prng.chance(0.4) ? this.layout.nodesIn(home).at(-1)! : home;
     const { orderer, services, endings } = this.#nodes.get(node)!;
-    const { clock } = this.regions.logs.get(node)!;
+    const { clock } = this.regions.logs.get(home)!;
     services.expiry.end(clock, (group) => group).catch(() => {});
+    if (this.isPaced && prng.chance(0.1)) this.#queue(home);
     if (this.isHot && prng.chance(0.3)) return this.#cut();
     switch (
       prng.pick(["restart", "lag", "lag", "restore", "restore", "watch", "watch", "outage", "none", "none"])
@@ -290,13 +308,18 @@ class Run implements Stage {
       case "restore":
         return this.#restore(node);
       case "watch": {
-        const prefix = prng.pick([`${node}/r0`, `${node}/r`, `${node}/`]);
+        const prefix = prng.pick([`${home}/r0`, `${home}/r`, `${home}/`]);
         const call = this.#isRoomy ? this.calls[0] : this.calls.at(-5);
         return this.#watch(node, prefix, prng.chance(0.5) ? null : call?.position ?? null);
       }
       case "outage":
-        return await this.#outage(node);
+        return await this.#outages.lose(home);
     }
+  }
+
+  /** These delays give each of the periods. */
+  #queue(group: number): void {
+    this.regions.logs.get(group)!.queuedMs = this.#prng.pick([0, 5, 8, 15, 40]);
   }
 
   #cut(): void {
@@ -325,61 +348,13 @@ class Run implements Stage {
     this.counts.restores++;
   }
 
-  /** During an outage, calls that conflict with no parked command must succeed, and all others must fail promptly. */
-  async #outage(lost: number): Promise<void> {
-    const { loop } = this;
-    const log = this.regions.logs.get(lost)!;
-    log.downSince = loop.queue.now;
-    this.#wereLost.add(`g${lost}`);
-    this.counts.outages++;
-    // A cut may separate the other groups too.
-    if (!this.regions.cuts.isEmpty) {
-      await loop.sleep(this.#prng.pick([100, 1_000]));
-      return log.comeBack();
+  #watchAll(): void {
+    const { isApart, witnessOf } = this.layout;
+    const [before, start] = [this.#watches.length, formatPosition({ major: 0, group: 0, minor: 0 })];
+    for (const group of isApart ? this.#groups : [1]) {
+      this.#watch(witnessOf(group), isApart ? `${group}/` : "", start);
     }
-    const healthy = this.#groups.filter((group) => group !== lost);
-    // The probe of the last outage may still be parked in a group that has only just returned.
-    const own = healthy.map((group) => `${group}/probe-${this.counts.outages}`);
-    const probe = async (
-      what: string,
-      group: number | null,
-      call: (services: Services) => Promise<unknown>,
-    ): Promise<void> => {
-      const node = group === null ? this.#groups.length + 1 : this.layout.witnessOf(group);
-      const began = loop.queue.now;
-      const error = await this.at(node, call).then(() => null, (error: CarillonError) => error);
-      const isBlocked = what === "a shared key" && error?.code === "no-quorum" && error.outcome === "none" &&
-        (error.facts["groups"] as string[]).every((name) => this.#wereLost.has(name));
-      demand(
-        (error === null || isBlocked) && loop.queue.now - began < 2_000,
-        "independence",
-        () => `without g${lost}, ${what} takes ${loop.queue.now - began} ms: ${error?.message}`,
-      );
-      this.counts[isBlocked ? "blocked" : "probes"]++;
-    };
-    // A delegated transaction that loses several notes would take too long for another reason.
-    const { noteLoss } = this.regions;
-    if (this.layout.isApart) this.regions.noteLoss = 0;
-    await loop.sleep(this.#prng.pick([100, 1_000]));
-    const timeoutMs = 2_000;
-    await Promise.all([
-      probe(
-        "a transaction",
-        null,
-        (services) =>
-          own.reduce<Txn>((txn, key) => txn.sum(key), services.txn() as Txn).commit({ timeoutMs }),
-      ),
-      ...healthy.flatMap((group) => [
-        probe("a put", group, ({ kv }) => kv.put(`${group}/probe2`, "x", { timeoutMs })),
-        probe("a get", group, ({ kv }) => kv.get(`${group}/probe2`, { timeoutMs })),
-        probe("an append", group, (services) => services.log(`probe${group}`).append("x", { timeoutMs })),
-        ...this.#prng.chance(0.3)
-          ? [probe("a shared key", group, ({ kv }) => kv.get(`${group}/r0`, { timeoutMs }))]
-          : [],
-      ]),
-    ]);
-    this.regions.noteLoss = noteLoss;
-    log.comeBack();
+    this.#fullWatches = this.#watches.slice(before);
   }
 
   #watch(node: number, prefix: string, after: string | null): void {

@@ -39,6 +39,10 @@ export interface Environment {
   readonly isHot: boolean;
   /** Some calls are bounded reads, session reads and transaction functions. */
   readonly isRelaxed: boolean;
+  /** Some calls come in bursts, and logs queue: see services/commit/pacer.ts. */
+  readonly isPaced: boolean;
+  /** There are only bursts without conflicts, and the full watches begin after them. So decisions wait for an entry. */
+  readonly isBlind: boolean;
   /** Nodes that take a call for these groups. One that cannot be delegated uses only the first. */
   entryNodes(groups: readonly number[], isDelegable: boolean): readonly number[];
   /** Rejects with outcome `unknown` if the node crashes during the call. */
@@ -65,15 +69,40 @@ export class User {
     const prng = this.#prng;
     for (let count = 1; !this.#world.isClosing; count++) {
       const groups = prng.sample(this.#groups, Math.min(prng.pick([1, 1, 2, 2, 3]), this.#groups.length));
-      await this.#call(`${name}.${count}`, groups);
+      const isBurst = this.#world.isPaced && groups.length > 1 && (this.#world.isBlind || prng.chance(0.4));
+      if (isBurst) await this.#burst(`${name}.${count}`, groups);
+      else if (!this.#world.isBlind) await this.#call(`${name}.${count}`, groups);
       // Back-to-back calls are what exposes violations of real-time order.
       await this.#world.loop.sleep(prng.chance(0.6) ? 0.01 : prng.range(0, 2 * thinkMs));
     }
   }
 
-  async #call(id: string, groups: readonly number[]): Promise<void> {
-    const [world, prng] = [this.#world, this.#prng];
-    const plan = prng.pick([
+  /** Transactions through one node, which share batches. Most conflict with nothing, so that their votes are alike. */
+  async #burst(name: string, groups: readonly number[]): Promise<void> {
+    const prng = this.#prng;
+    const [node, gapMs] = [prng.pick(this.#world.entryNodes(groups, true)), prng.pick([0, 2, 15])];
+    await Promise.all(Array.from({ length: prng.between(4, 8) }, async (_, index) => {
+      await this.#world.loop.sleep(index * gapMs);
+      const id = `${name}.${index}`;
+      const puts = groups.slice(1).map((group): Step => ({
+        kind: "put",
+        name: markOf(group, id),
+        value: id,
+      }));
+      await this.#call(
+        id,
+        groups,
+        !this.#world.isBlind && prng.chance(0.1)
+          ? this.#transfer(id, groups)
+          : this.#commit(id, groups, puts),
+        node,
+      );
+    }));
+  }
+
+  #anyPlan(id: string, groups: readonly number[]): Plan {
+    const world = this.#world;
+    return this.#prng.pick([
       this.#txn,
       this.#txn,
       this.#append,
@@ -95,6 +124,15 @@ export class User {
         : [],
     ])
       .call(this, id, groups);
+  }
+
+  async #call(
+    id: string,
+    groups: readonly number[],
+    plan = this.#anyPlan(id, groups),
+    node?: number,
+  ): Promise<void> {
+    const [world, prng] = [this.#world, this.#prng];
     const { steps, isRead = false } = plan;
     const call: Call = {
       id,
@@ -106,12 +144,13 @@ export class User {
       position: null,
     };
     world.calls.push(call);
-    const once = plan.repeats && prng.chance(0.5) ? { idempotencyKey: id } : null;
+    // A repetition would wait for the original.
+    const once = plan.repeats && !world.isBlind && prng.chance(0.5) ? { idempotencyKey: id } : null;
     for (let tries = once === null ? 1 : 4; tries > 0; tries--) {
       try {
         const options = { timeoutMs: prng.pick([60, 1_000, 1_000]), ...once };
         const told = await world.at(
-          prng.pick(world.entryNodes(groups, plan.isDelegable === true)),
+          node ?? prng.pick(world.entryNodes(groups, plan.isDelegable === true)),
           (services) => plan.run(services, options),
         );
         const outcome = told.ok === false ? "refused" : "applied";

@@ -22,7 +22,7 @@ export const excuses = {
   },
   "quorum-disturbed": {
     covers:
-      "A delay of a call whose node lacks an undisturbed quorum of one of its groups. A fault disturbs for 3 s after its end, plus its duration up to 6 s. An operator's command counts as a call at every node.",
+      "A delay of a call whose node lacks an undisturbed quorum of one of its groups. Unless an arbiter has its quorum, these include the groups of conflicting commands. A fault disturbs for 3 s after its end, plus its duration up to 6 s. An operator's command counts as a call at every node.",
     ...quorum,
   },
   "fail-over": {
@@ -30,6 +30,11 @@ export const excuses = {
       "A delay, but not `no-quorum`, while a member of the call's groups is slow or catching up, and for 3 s after one falls silent.",
     page: "reference/guarantees.md",
     sentence: "A call can time out while a member of its groups fails, is slow or catches up.",
+  },
+  "lost-region-pause": {
+    covers:
+      "A timeout within three seconds more than the usual time, of a call that does not need the one region that is lost. Such a call has none of the three excuses above.",
+    ...quorum,
   },
   "short-timeout": {
     covers:
@@ -235,6 +240,12 @@ export const excuses = {
     covers: "Disks are not searched for erased values while most replicas of a group stay broken.",
     page: "design/store.md",
     sentence: "It takes longer while one of the node's groups lacks a majority of its replicas",
+  },
+  "restart-before-receipt": {
+    covers:
+      "A complete erasure has to complete again, after a node that had installed a checkpoint has restarted within two polls of getting the receipt, or without it.",
+    page: "design/store.md",
+    sentence: "If it restarts before it has stored the receipt, it cannot be told from an old disk",
   },
   "unconfirmed-time": {
     covers:

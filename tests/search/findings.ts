@@ -517,6 +517,16 @@ const applications: readonly Finding[] = [{
     quote: "if (size < valueBytesMin) continue;",
   },
 }, {
+  name: "frozen-receipts-resume-erasure",
+  summary:
+    "A node that has restarted during an erasure stores no later receipts until that erasure ends. If it installs a checkpoint and restarts again meanwhile, another erasure that has become complete is incomplete until the node has erased its range again. No value returns. Found by reading.",
+  harm: "transient",
+  evidence: {
+    kind: "code",
+    file: "edge/storage/checkpoints/erasure/inherited.ts",
+    quote: "unerased.length > 0 ? settled",
+  },
+}, {
   name: "former-replica-resumes-erasure",
   summary:
     "A node that loses its replica of a group drops the backlog, which alone records the purges that it has erased. If it restarts while it still has the group's log, as it does while the group has no coordinator, it takes its files for older than every purge. A `complete` erasure then loses its receipt, and is incomplete until all nodes respond and have ended their erasures. No value returns. A fix must store the erased purges without a backlog.",
@@ -630,9 +640,9 @@ const operations: readonly Finding[] = [{
 }, {
   name: "cross-region-commands-lower-throughput",
   summary:
-    "With four regions and nodes capped at 0.1 cores, 1 % of cross-region transactions halves the throughput, and 10 % leaves that of one region. A coordinator then handles three to four times the messages.",
+    "With four regions, 10 % of cross-region transactions cost a third of the throughput, because six replicas park, evaluate and execute each. Nodes that are capped at 0.1 cores lose as much at 1 %, to the packets and syncs of each period.",
   harm: "usability",
-  evidence: { kind: "code", file: "docs/design/experiments.md", quote: "our merge, 1 %" },
+  evidence: { kind: "code", file: "docs/design/experiments.md", quote: "our merge, 10 %, whole core" },
 }, {
   name: "global-ring-overhead-grows",
   summary:

@@ -19,6 +19,7 @@ const ofWorld: readonly string[] = [
   ...["keyMovesCompleted", "logMovesCompleted", "members: joined"],
   ...["orderedWrites", "shardsCreated", "shardKeysMoved", "shard steps: repair drop"],
   ...["recoveries", "wipedDisks", "callsInOutage", "cluster checks: complete"],
+  ...under("sales", ["spared calls", "spared deliveries", "audits"]),
   ...["sinkRestartsInCall", "bank: switches forward", "bank: mends"],
   ...under("job listings", ["listed as dead", "listings of kept jobs", "comparisons with counts"]),
   ...under("job restores", ["reused offsets", "in place"]),
@@ -68,16 +69,10 @@ export const searchQuotas: readonly Quota[] = [
     simulator: "regions",
     seeds: 3_000,
     repeated: 20,
-    least: each(1_000, [
-      "applied",
-      "misses",
-      "delegated",
-      "probes",
-      "restores",
-      "watched",
-      "cuts",
-      "bounded",
-    ]),
+    least: {
+      ...each(1_000, ["applied", "misses", "delegated", "probes", "restores", "watched", "cuts", "bounded"]),
+      ...each(100, ["spared", "marks: commit: a group renounces the arbiter"]),
+    },
   },
   {
     simulator: "leases",

@@ -111,8 +111,10 @@ export class Oracles {
         "retreat",
         () => `${who} promised ${group.promised}; its disk says ${kept.promised}`,
       );
-      // No ballot outlives its epoch.
-      const isOver = group.logBallot === 0 && kept.get(group.decided)?.kind === "epoch";
+      // No ballot outlives its epoch, whose entry may have been trimmed.
+      const trimmed = this.groups.get(group.group)!.chosen[kept.floor - 1]?.entry;
+      const last = group.decided === kept.floor ? trimmed : kept.get(group.decided);
+      const isOver = group.logBallot === 0 && last?.kind === "epoch";
       demand(
         (group.logBallot === kept.logBallot || isOver) && group.last === kept.last,
         "retreat",

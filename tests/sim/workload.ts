@@ -217,7 +217,10 @@ export class Workload {
       this.#oracles.proposals.proposed(host.id, host.incarnation, id, group, id, addressed !== null);
       this.#oracles.sessions.proposed(host.id, id);
       if (addressed !== null) host.core!.multicast(addressed, { ticket: id, payload });
-      host.submit(addressed === null ? { kind: "propose", ticket: id, group, payload } : { kind: "wake" });
+      const pace = ([undefined, "tick", "entry", "followed"] as const)[id % 13];
+      host.submit(
+        addressed === null ? { kind: "propose", ticket: id, group, payload, pace } : { kind: "wake" },
+      );
     }
   }
 

@@ -35,12 +35,12 @@ function stored(name: keyof typeof written, bytes: Uint8Array): Uint8Array {
 test("decisions in a log: commit, abort and void", () => {
   const resolve = {
     decisions: [
-      { ...id(1), commits: true, isVoid: false },
-      { ...id(2), commits: false, isVoid: false },
-      { ...id(3), commits: false, isVoid: true },
+      { ...id(1), step: { kind: "end", ending: "commit" } },
+      { ...id(2), step: { kind: "end", ending: "abort" } },
+      { ...id(3), step: { kind: "end", ending: "void" } },
     ],
     progress: [],
-  };
+  } as const;
   expect(readResolve(new Reader().reset(stored("resolve", encodeResolve(resolve)), headerBytes))).toEqual(
     resolve,
   );
@@ -69,7 +69,10 @@ const fence = { group: 2, rank: 7, isClosed: true };
 
 test.each(
   [
-    ["withdrawal", { decisions: [{ ...id(1), commits: false, blockedBy: [2, 3] }], progress: [] }],
+    ["withdrawal", {
+      decisions: [{ ...id(1), step: { kind: "withdraw", blockedBy: [2, 3] } }],
+      progress: [],
+    }],
     ["fence", { decisions: [], progress: [], fence }],
   ] as const,
 )("a %s in a log", (name, resolve) => {

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import type { Code } from "./check/errors.ts";
 import { written } from "./features/layouts.ts";
-import { drawPlan } from "./plan.ts";
+import { drawPlan, type Plan } from "./plan.ts";
 import { World } from "./world.ts";
 
 /** The first group is on all three nodes, and the second only on n3. */
@@ -12,8 +12,11 @@ const [first, second, shared] = ["a-piped-0-0", "z-piped-0-0", "a-account"];
 /** Judges a call that ends now. `late`: it has succeeded. */
 type IsExcused = (code: Code | "late", node: number, key: string, tookMs?: number) => boolean;
 
-async function inCalmCluster(story: (world: World, isExcused: IsExcused) => Promise<void>): Promise<void> {
-  const world = new World({ ...drawPlan(1, { only: ["one-region"], link: "udp" }), topology });
+async function inCalmCluster(
+  story: (world: World, isExcused: IsExcused) => Promise<void>,
+  plan: Plan = { ...drawPlan(1, { only: ["one-region"], link: "udp" }), topology },
+): Promise<void> {
+  const world = new World(plan);
   const { loop, errors, machines } = world;
   const isExcused: IsExcused = (code, node, key, tookMs = code === "no-quorum" ? 0 : 2_000) => {
     const { fail } = loop;
@@ -51,6 +54,29 @@ test("a dead node excuses the groups that need it, and delays of the others only
     }
     expect([isExcused("refused", 1, first), isExcused("refused", 3, first)]).toEqual([false, true]);
   }));
+
+test("an arbiter with its quorum leaves no excuse for a key that shares commands with a lost group", () =>
+  inCalmCluster(async (world, isExcused) => {
+    await world.loop.sleep(3_000);
+    world.crash(world.machines.get(3)!, "power");
+    await world.loop.sleep(6_000);
+    const verdicts = (code: Code) => [shared, "z-account"].map((key) => isExcused(code, 1, key));
+    expect([verdicts("no-quorum"), verdicts("timeout")]).toEqual([[false, true], [false, true]]);
+  }));
+
+test("a lost region may delay the others by three seconds, and only while they notice it", () =>
+  inCalmCluster(async (world, isExcused) => {
+    await world.loop.sleep(4_000);
+    world.crash(world.machines.get(3)!, "power");
+    await world.loop.sleep(4_500);
+    const verdicts = (node: number, key: string) =>
+      [3_000, 4_400].map((tookMs) => isExcused("late", node, key, tookMs));
+    expect(verdicts(1, shared)).toEqual([true, false]);
+    expect(verdicts(1, "z-account")).toEqual([true, true]);
+    expect(isExcused("no-quorum", 1, shared, 3_000)).toBe(false);
+    await world.loop.sleep(3_000);
+    expect(isExcused("late", 1, shared, 3_000)).toBe(false);
+  }, drawPlan(1, { only: ["regions", "lost-region"], link: "udp" })));
 
 test("a partition excuses only the nodes that it leaves without a quorum, until they have caught up", () =>
   inCalmCluster(async ({ network, loop }, isExcused) => {

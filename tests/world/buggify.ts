@@ -33,6 +33,9 @@ const points = {
 
 export type Point = keyof typeof points;
 
+/** These delay by up to 500 ms. */
+export const stalls: readonly Point[] = ["slow-sync", "late-answer", "stillborn-stream"];
+
 export const pointNames = Object.keys(points) as readonly Point[];
 
 const strikes = new Map<Point, number>(pointNames.map((name) => [name, 0]));
@@ -40,10 +43,10 @@ const strikes = new Map<Point, number>(pointNames.map((name) => [name, 0]));
 export class Buggify {
   readonly #on = new Map<Point, Prng>();
 
-  constructor(prng: Prng) {
+  constructor(prng: Prng, without: readonly Point[] = []) {
     for (const name of pointNames) {
       const own = prng.split(name);
-      if (own.chance(0.5)) this.#on.set(name, own);
+      if (own.chance(0.5) && !without.includes(name)) this.#on.set(name, own);
     }
   }
 

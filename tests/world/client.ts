@@ -6,7 +6,7 @@ import { CarillonError } from "../../core/errors.ts";
 import type { Millis, NodeId } from "../../core/ids.ts";
 import type { LocalNode } from "../../edge/node/node.ts";
 import type { Prng } from "../sim/prng.ts";
-import { Uses } from "./check/availability.ts";
+import { type Needs, Uses } from "./check/availability.ts";
 import { type Attempt, type Code, type Expected, isExpected } from "./check/errors.ts";
 import type { Api } from "./fronts.ts";
 import type { Incarnation } from "./machine.ts";
@@ -129,12 +129,13 @@ export class Client {
   }
 
   /** Calls the current node. After a failure, the client switches to a random one. `expects` needs no fault. */
-  ask<T>(call: (api: Api) => Promise<T>, expects?: Expected): Promise<Reply<T>> {
-    if (!this.#isEmbedded) return this.askAs(this.#token, call, expects);
+  ask<T>(call: (api: Api) => Promise<T>, expects?: Expected, needs?: Needs): Promise<Reply<T>> {
+    if (!this.#isEmbedded) return this.askAs(this.#token, call, expects, needs);
     return this.#ask(
       "embedded",
       expects,
       (node, uses) => this.#callEmbedded((api) => call(uses.of(api)), node, expects),
+      needs,
     );
   }
 
@@ -144,7 +145,12 @@ export class Client {
   }
 
   /** Calls through the real client, with this token. */
-  askAs<T>(token: string | undefined, call: (api: Api) => Promise<T>, expects?: Expected): Promise<Reply<T>> {
+  askAs<T>(
+    token: string | undefined,
+    call: (api: Api) => Promise<T>,
+    expects?: Expected,
+    needs?: Needs,
+  ): Promise<Reply<T>> {
     return this.#ask(
       this.#world.plan.fronts.batch ? "batching client" : "client",
       expects,
@@ -166,6 +172,7 @@ export class Client {
           };
         }
       },
+      needs,
     );
   }
 
@@ -190,6 +197,7 @@ export class Client {
     front: string,
     expects: Expected | undefined,
     call: (node: NodeId, uses: Uses) => Promise<Reply<T>>,
+    needs?: Needs,
   ): Promise<Reply<T>> {
     if (!this.#world.reachable().includes(this.#node)) this.moveOn();
     const { errors, fronts, isHealed } = this.#world;
@@ -203,6 +211,7 @@ export class Client {
       embeddedIn: front === "embedded" ? node : undefined,
       nodes: this.#failsOver || uses.isUnused ? fronts.addressedSince(calledAt) : [node],
       key: uses.soleKey,
+      needs,
       caller: this.name,
       idempotencyKey: uses.idempotencyKey,
     };

@@ -128,10 +128,13 @@ export type Victim = "actor" | "newcomer" | "coordinator" | "configuration" | "r
 
 /**
  * The shape of a partition. `deaf`: the target receives nothing. `mute`: its messages are not delivered. `isolated`:
- * both. `half`: these nodes are separated from all others, regardless of the target. `path`: this node receives nothing
+ * both. `half`: these nodes are separated from all others, regardless of the target, or `only` one of the first two. `path`: this node receives nothing
  * from the target. `between`: two sets of nodes are separated, while the others reach both.
  */
-export type CutShape = "deaf" | "mute" | "isolated" | { readonly half: readonly NodeId[] } | {
+export type CutShape = "deaf" | "mute" | "isolated" | {
+  readonly half: readonly NodeId[];
+  readonly only?: "deaf" | "mute";
+} | {
   readonly path: NodeId;
 } | { readonly between: readonly [readonly NodeId[], readonly NodeId[]] };
 
@@ -319,7 +322,9 @@ export function pathsOf(
   const [left, right] = "between" in shape
     ? shape.between
     : [nodes.filter((node) => shape.half.includes(node)), nodes.filter((node) => !shape.half.includes(node))];
-  return left.flatMap((a) => right.flatMap((b) => [[a, b] as const, [b, a] as const]));
+  const only = "half" in shape ? shape.only : undefined;
+  return left.flatMap((a) => right.flatMap((b) => [[a, b] as const, [b, a] as const]))
+    .filter(([from]) => only === undefined || left.includes(from) === (only === "mute"));
 }
 
 /** Formats a fault as one line. */

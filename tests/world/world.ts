@@ -16,7 +16,7 @@ import { NodeClock } from "../sim/clocks.ts";
 import { mix, Prng } from "../sim/prng.ts";
 import { asUnvoted } from "../harness/unvoted.ts";
 import { demand, Violation } from "../sim/oracle/violation.ts";
-import { Buggify } from "./buggify.ts";
+import { Buggify, stalls } from "./buggify.ts";
 import type { Client } from "./client.ts";
 import { Atomicity } from "./check/atomicity.ts";
 import { describeHang, owedChanges } from "./check/changes.ts";
@@ -26,7 +26,7 @@ import { EarlyChecks } from "./check/early.ts";
 import { Errors } from "./check/errors.ts";
 import { Holds } from "./check/holds.ts";
 import { checkIndependence } from "./check/independence.ts";
-import { checkCleanedUp, checkLogsCleanedUp } from "./check/leftovers.ts";
+import { checkArbiterForgets, checkCleanedUp, checkLogsCleanedUp } from "./check/leftovers.ts";
 import { checkHostLoss, checkMaintenance } from "./check/maintenance.ts";
 import { Promises } from "./check/promises.ts";
 import { Residency } from "./check/residency.ts";
@@ -67,6 +67,8 @@ const convergeMsMax = 20_000;
 const convergeSkips = 20;
 /** On a bad network, clients and faults wait no longer for the cluster to form. */
 const formMsMax = 3_000;
+/** Distant regions get this many one-way delays more. */
+const formTripsMax = 20;
 /** Healing waits this long for the step that begins a silence, which other faults delay, and then for the one that ends it. */
 const lingerMsMax = { start: 4_000, end: 7_000 };
 const pollMs = 50;
@@ -124,7 +126,7 @@ export class World {
   constructor(plan: Plan) {
     this.plan = plan;
     const prng = new Prng(plan.seed);
-    this.#buggify = new Buggify(prng.split("buggify"));
+    this.#buggify = new Buggify(prng.split("buggify"), has(plan, "lost-region") ? stalls : []);
     this.promises = new Promises(mayGainVotes(plan));
     this.residency = new Residency(plan, (group) => this.losses.isStruck(group));
     this.acknowledged = new Acknowledged(plan, this.residency);
@@ -192,7 +194,8 @@ export class World {
     if (has(this.plan, "growth")) {
       await this.#complete("the growth", () => this.members.grow(), 5 * convergeMsMax);
     }
-    while (!has(this.plan, "bootstrap") && queue.now < formMsMax && !this.#hasFormed) {
+    const formedBy = formMsMax + formTripsMax * this.plan.distanceMs;
+    while (!has(this.plan, "bootstrap") && queue.now < formedBy && !this.#hasFormed) {
       await this.#until(queue.now + pollMs);
     }
     if (this.#hasFormed && !has(this.plan, "growth")) this.errors.causes.formed();
@@ -217,7 +220,7 @@ export class World {
     this.#buggify.heal();
     for (const node of this.faults.broken) this.say(() => `n${node} stays ${this.plan.permanentFault}`);
     await this.#until(queue.now + afterMs);
-    if (this.plan.sharding !== undefined) {
+    if ((this.plan.sharding ?? this.plan.upgradedAt) !== undefined) {
       await this.#complete(
         "the opt-in",
         () =>
@@ -275,6 +278,7 @@ export class World {
     }
     if (this.#changes) await this.#complete("a key move", () => checkCleanedUp(this));
     checkNoFailedMoves(this);
+    await this.#complete("the arbiter's cleanup", () => checkArbiterForgets(this));
     await this.#complete("the id of the cluster", () => checkOneId(this));
     await this.#complete("the check of the cluster", () => checkCluster(this, begin.pick(this.reachable())));
     if (has(this.plan, "placements")) {

@@ -56,6 +56,7 @@ export function dataTables(under: Under): Tables {
     transactions: [
       ["Checks and operations", `${txn.count("defaultStepsMax")} of each`, tooLarge],
       ["Values in a transaction", bytes("batchBytesMax"), tooLarge],
+      ["Messages in a transaction", "1", badRequest],
       ["Entries per `list`", `${txn.count("listMax")}; default ${txn.count(/(\d+), listMax/)}`, tooLarge],
       ["Total reads (a `list` counts in each of its groups)", `${bytes("pageBytesMax")}, ${services.count("readEntriesMax")} entries`, "`too-large`; use a scan"],
       ["Placed key ranges that one range of a transaction covers", under("services/txn/ranges").count("partsMax"), tooLarge],

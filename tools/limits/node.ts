@@ -17,7 +17,8 @@ export function nodeTables(under: Under): Tables {
   // deno-fmt-ignore
   return {
     load: [
-      ["Concurrent requests", `${edge.count("requestsMax")}; down to ${edge.count("requestsMin")} while the event loop lags`, overloaded],
+      ["Concurrent requests", `${edge.count("requestsMax")}; down to ${edge.count("requestsMin")} while the event loop lags and they take over a second`, overloaded],
+      ["Further requests that wait for other groups", `${access.count("asideFactor")} times as many`, "they count as concurrent requests"],
       ["Request bodies in memory", edge.bytes("requestBytesMax"), overloaded],
       [`Unread responses of ${edge.bytes(/export const largeBytes: number = ([\d <]+)/)} or more`, edge.bytes("(?:answer|response)BytesMax"), "stalled clients are disconnected, then `overloaded`"],
       ["Unread data of all streams", `${access.bytes("queuedBytesMax")}; ${access.count("burstFactor")} times as much for clients that have read within ${access.time("readingMs")}`, "stalled clients are disconnected, and can resume; large items wait"],
@@ -62,7 +63,8 @@ export function nodeTables(under: Under): Tables {
       ["Client not reading its stream", edge.time("defaultHttpLimits.stallMs"), "`slow-reader`"],
       ["Wait of a write for its client's position", `${under("services/limits").time("orderWaitMsMax")}, or half of its timeout`, "`behind`"],
       ["Quorum unreachable", services.time("outageMs"), "requests for the group fail with `no-quorum`."],
-      ["Multi-group command undecided", services.time("blockedMs"), "conflicting requests fail with `no-quorum`"],
+      ["Partner of a multi-group command silent", under("services/commit/stalls").time("silentMs"), "the configuration group [decides the command](guarantees.md#the-loss-of-a-region)"],
+      ["Multi-group command undecided", `${services.time("arbitratedMs")}; ${services.time("blockedMs")} if the configuration group has no quorum`, "conflicting requests fail with `no-quorum`"],
     ],
   };
 }

@@ -59,6 +59,12 @@ export const txnCommands: readonly Command[] = [
         many: true,
         help: "only if the lease of this job still runs; acknowledge it",
       },
+      {
+        name: "multicast",
+        value: "GROUPS=MESSAGE",
+        many: true,
+        help: "send one message to these groups, separated by commas, if the transaction commits",
+      },
       { name: "get", value: "KEY", many: true, help: "print a key, including this transaction's writes" },
       {
         name: "idempotency-key",
@@ -70,6 +76,7 @@ export const txnCommands: readonly Command[] = [
     examples: [
       "txn --put 'acct/a=90' --put 'acct/z=10' --record 'audit=10 from a to z'",
       "txn --check 'lock=none' --put 'lock=me'  # exit code 4 if the check fails",
+      "txn --put 'seat/7=ada' --multicast 'main=seat 7 is sold'",
       "txn --get acct/a --get acct/z  # reads both at the same position",
       "txn transfer.json",
     ],

@@ -129,7 +129,7 @@ async function finishPages(call: Call, pages: readonly QueuePage[]): Promise<num
   const exit = await finish(call, [...new Set(pages.flatMap(({ unavailable }) => unavailable))]);
   if (!pages.some(({ unconfirmed }) => unconfirmed)) return exit;
   await call.output.note(
-    "The list may lack recently created logs, since no quorum has confirmed this node's list of logs; run: carillon doctor",
+    "The list may lack recent logs or jobs, since no quorum has confirmed this node's list of logs, or a log is blocked; run: carillon doctor",
   );
   return exits.failed;
 }

@@ -9,8 +9,7 @@ export function parseFrom(text: string): From | null {
 }
 
 /** The first operand. */
-export function groupsOf(call: Call): string[] {
-  const text = call.operands[0]!;
+export function groupsOf(call: Call, text: string = call.operands[0]!): string[] {
   const names = text.split(",").map((name) => name.trim());
   if (names.includes("")) call.fail(`GROUPS must be names separated by commas, not "${text}"`);
   return names;

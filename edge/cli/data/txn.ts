@@ -12,6 +12,7 @@ import { type Call, exits } from "../command.ts";
 import { withNode } from "../connect.ts";
 import { preview } from "../io/content.ts";
 import { bytesOf, nameOf } from "../io/input.ts";
+import { groupsOf } from "./operands.ts";
 import { optionsOf } from "./options.ts";
 
 export async function commit(call: Call): Promise<number> {
@@ -141,6 +142,10 @@ function typedIn(call: Call): Typed[] {
     }),
     ...all("cancel", (txn, text) => (txn as JobTxn).cancel(...pair("cancel", text, "LOG=ID"))),
     ...all("record", (txn, text) => txn.append(...pair("record", text, "LOG=RECORD"), timing)),
+    ...all("multicast", (txn, text) => {
+      const [groups, message] = pair("multicast", text, "GROUPS=MESSAGE");
+      txn.multicast(groupsOf(call, groups), message);
+    }),
     ...all("get", (txn, key) => txn.get(key)),
   ];
 }
@@ -159,6 +164,8 @@ function rowsOf(name: string, result: TxnOutcome): (string | number)[][] {
       return [[name, "is now", result.value]];
     case "append":
       return [[name, "offset", result.offset]];
+    case "multicast":
+      return [[name, "sent"]];
     case "get":
       return result.entry === null
         ? [[name, "not there"]]

@@ -138,11 +138,6 @@ export class Controls {
     this.#check("group", name, this.#layout.groups.map((group) => group.name));
   }
 
-  /** Runs `work` while no node is killed, frozen or started. */
-  betweenChanges(work: () => Promise<void>): Promise<void> {
-    return this.#serialize(work);
-  }
-
   #checkNode(name: string): void {
     this.#check("node", name, this.#layout.nodes.map((node) => node.name));
   }

@@ -22,6 +22,7 @@ interface Listener {
   /** The position of the last message that it has received. */
   after: string;
   count: number;
+  readonly shared: Record<string, number>;
   stall: { readonly group: string; readonly atMs: number } | null;
 }
 
@@ -36,7 +37,7 @@ export class Listeners {
     this.#users = users;
     this.#listeners = layout.regions.map((region) => {
       const groups = hasGlobal(layout) ? [region, globalGroup] : [region];
-      return { region, groups, after: "start", count: 0, stall: null };
+      return { region, groups, after: "start", count: 0, shared: {}, stall: null };
     });
   }
 
@@ -48,9 +49,10 @@ export class Listeners {
   }
 
   states(): ShownListener[] {
-    return this.#listeners.map(({ region, groups, stall }) => ({
+    return this.#listeners.map(({ region, groups, shared, stall }) => ({
       region,
       groups,
+      shared,
       node: this.#users.nodeIn(region)?.name ?? null,
       waitsFor: stall !== null && performance.now() - stall.atMs < stallShownMs ? stall.group : null,
     }));
@@ -58,12 +60,6 @@ export class Listeners {
 
   messages(): readonly ShownMessage[] {
     return this.#messages;
-  }
-
-  haveReached(regions: readonly string[], position: string): boolean {
-    return this.#listeners.every(({ region, after }) =>
-      !regions.includes(region) || after !== "start" && after >= position
-    );
   }
 
   async #run(listener: Listener, signal: AbortSignal): Promise<void> {
@@ -87,8 +83,11 @@ export class Listeners {
         listener.stall = event.kind === "stalled" ? { group: event.group, atMs: performance.now() } : null;
         if (event.kind !== "message") continue;
         listener.after = event.position;
+        for (const group of event.groups) {
+          if (!listener.groups.includes(group)) listener.shared[group] = (listener.shared[group] ?? 0) + 1;
+        }
         const text = new TextDecoder().decode(event.bytes());
-        // The demo measures latency with empty messages.
+        // The messages of transfers and measurements are empty.
         if (text !== "") this.#note(listener, event.position, event.groups, text);
       }
     } catch (error) {

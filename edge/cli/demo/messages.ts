@@ -1,4 +1,4 @@
-/** Sends the demo's messages: those that a visitor types, and samples that keep the page busy. */
+/** Sends the demo's messages: those that a visitor types, and the traffic that keeps the page busy. */
 import { CarillonError } from "../../../core/errors.ts";
 import { sleep } from "../../../services/call/activities.ts";
 import { globalGroup } from "../../cluster/document/policy.ts";
@@ -12,7 +12,7 @@ import type { Users } from "./users.ts";
 const sentMax = 40;
 const quotedMax = 30;
 const retryMs = 500;
-const pollMs = 20;
+const transfersMax = 8;
 const sampleEveryMs = 1_800;
 /** Samples would push the visitor's message out of sight. */
 const quietMs = 10_000;
@@ -28,6 +28,7 @@ export class Messages {
   readonly #closed = new AbortController();
   /** The visitors' messages, the newest first. */
   readonly #sent: Sent[] = [];
+  readonly #transfers: Record<string, readonly (number | null)[]> = {};
   #samples = 0;
   #nextSampleMs = 0;
 
@@ -52,6 +53,7 @@ export class Messages {
       listeners: this.#listeners.states(),
       messages: this.#listeners.messages(),
       sent: this.#sent,
+      transfers: this.#transfers,
     };
   }
 
@@ -78,12 +80,12 @@ export class Messages {
     const error = await attempt();
     if (error === null) return sent;
     const down = groups.filter((group) => !this.#hasQuorum(group)).join(", ");
-    if (error.outcome !== "unknown") {
+    if (error.outcome === "none") {
       const report = `Refused ${what}: ${this.#whyRefused(groups, down, error)}`;
       return Object.assign(sent, { outcome: "refused", report });
     }
     const report = `The outcome of ${what} is unknown: ${down || "a group"} did not respond. ` +
-      "Later messages of these groups may wait behind it. The demo retries it until the repair.";
+      "The demo retries it until the repair.";
     Object.assign(sent, { outcome: "unknown", report });
     const { signal } = this.#closed;
     void (async () => {
@@ -92,37 +94,27 @@ export class Messages {
     return sent;
   }
 
-  /** True at most once in each interval, however many pages are open. */
-  claimSample(): boolean {
-    if (performance.now() < this.#nextSampleMs) return false;
+  /** Starts a transfer in every region, also to one that is down, and now and then a sample. */
+  keepBusy(): void {
+    const { regions } = this.#layout;
+    for (const region of regions.length > 1 ? regions : []) {
+      void this.#users.transfer(region, "steady").then(({ committed }) => {
+        this.#transfers[region] = [committed?.ms ?? null, ...this.#transfers[region] ?? []].slice(
+          0,
+          transfersMax,
+        );
+      });
+    }
+    const up = regions.filter((region) => this.#hasQuorum(region));
+    if (up.length === 0 || performance.now() < this.#nextSampleMs) return;
     this.#nextSampleMs = performance.now() + sampleEveryMs;
-    return true;
-  }
-
-  /**
-   * Sends to one region, to two, or to the global group, but only to groups with a quorum. Resolves once losing one of
-   * two regions can no longer block the other's listener.
-   */
-  async sendSample(): Promise<void> {
-    const { signal } = this.#closed;
-    this.#listeners.start(signal);
-    // A message to a region that waits would make its other region wait too.
-    const regions = this.#listeners.states().flatMap(({ region, waitsFor }) =>
-      waitsFor === null && this.#hasQuorum(region) ? [region] : []
-    );
-    if (regions.length === 0) return;
+    // Samples go to one region, to two, or to the global group.
     const number = ++this.#samples;
     const turn = number + Math.floor(number / 6);
-    const [first, second] = [regions[turn % regions.length]!, regions[(turn + 1) % regions.length]!];
+    const [first, second] = [up[turn % up.length]!, up[(turn + 1) % up.length]!];
     const isGlobal = number % 6 === 0 && this.#hasQuorum(globalGroup);
     const groups = isGlobal ? [globalGroup] : [...new Set(number % 2 === 0 ? [first] : [first, second])];
-    const result = await this.#attempt(groups, `${topics[number % topics.length]} ${number}`);
-    if (result instanceof CarillonError || groups.length === 1) return;
-    const until = performance.now() + this.#timeoutMs;
-    while (!signal.aborted && performance.now() < until) {
-      if (this.#listeners.haveReached(groups, result.position)) return;
-      await sleep(later, pollMs, signal);
-    }
+    void this.#attempt(groups, `${topics[number % topics.length]} ${number}`);
   }
 
   close(): void {

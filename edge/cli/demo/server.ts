@@ -44,12 +44,8 @@ const hosts = hostNames("127.0.0.1", { name: "localhost", http: "" });
 /** `pass` forwards a request to a node. */
 export function serveDemo(controls: Controls, users: Users, messages: Messages, pass: Pass): Fetch {
   const state = (): Reply => envelope("json", 200, { ...controls.state() });
-  // A region that is lost while a message to it and another is undecided would block the other's listener.
-  let sampling: Promise<void> | null = null;
   const times = (): Promise<WriteTimes["ms"]> => {
-    if (sampling === null && messages.claimSample()) {
-      sampling = controls.betweenChanges(() => messages.sendSample()).finally(() => sampling = null);
-    }
+    messages.keepBusy();
     return users.times();
   };
   const routes: Readonly<Record<string, Route>> = {

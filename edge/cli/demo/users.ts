@@ -53,8 +53,8 @@ export class Users {
     return { region, key, ms, far: next === region ? null : { region: next, ms: farMs }, all: { ms: allMs } };
   }
 
-  /** Moves an amount from the region's account to that of the next region, in one transaction. */
-  async transfer(region: string): Promise<Transfer> {
+  /** Moves an amount from the region's account to that of the next region, in one transaction with a message to both. */
+  async transfer(region: string, account = "account"): Promise<Transfer> {
     const to = this.#after(region);
     if (to === region) {
       throw new CarillonError(
@@ -65,10 +65,8 @@ export class Users {
     const user = await this.#userIn(region);
     let balances: [number, number] = [0, 0];
     const commit = async (): Promise<void> => {
-      const result = await user!.txn().sum(`${region}/demo/account`, -amount).sum(
-        `${to}/demo/account`,
-        amount,
-      )
+      const result = await user!.txn().sum(`${region}/demo/${account}`, -amount)
+        .sum(`${to}/demo/${account}`, amount).multicast([region, to], "")
         .commit({ timeoutMs: transferTimeoutMs });
       if (result.ok) balances = [Number(result.results[0].value), Number(result.results[1].value)];
     };

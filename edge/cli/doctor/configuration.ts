@@ -40,7 +40,7 @@ export function configurationFindings(
   return [warning(
     what,
     `the configuration group has ${count} of its ${acceptors.length} acceptors in region ${critical}, ` +
-      "without which the cluster cannot be changed",
+      "without which the cluster cannot be changed, and commands with that region block their data",
     regions.size === 2
       ? "add a node in a third region: carillon nodes invite --help"
       : "its acceptors are spread automatically once nodes in three regions are up and not drained: carillon nodes ls",

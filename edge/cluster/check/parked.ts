@@ -90,7 +90,9 @@ async function abort(
   group: GroupId,
   commands: readonly MultiGroupId[],
 ): Promise<void> {
-  const all = commands.map(({ position, origin }) => ({ position, origin, commits: false, isVoid: true }));
+  const all = commands.map((
+    { position, origin },
+  ) => ({ position, origin, step: { kind: "end", ending: "void" } } as const));
   const what = "abort the commands whose decision is lost";
   for (let from = 0; from < all.length; from += itemsMax) {
     const bytes = encodeResolve({ decisions: all.slice(from, from + itemsMax), progress: [] });

@@ -14,6 +14,8 @@ import type { Context } from "../../../services/call/context.ts";
 import { askNodes } from "../../../services/call/peers/ask_nodes.ts";
 import { handledCall } from "../../../services/call/peers/operations.ts";
 import { fenceOf } from "../../../services/commit/fence.ts";
+import { parkingService, stamp } from "../../../services/machines/command.ts";
+import { encodeRecovered } from "../../../services/machines/parking/command.ts";
 import {
   groupsToSettle,
   type Report,
@@ -69,6 +71,8 @@ export interface ForceRequest {
 
 export class ForceSteps {
   readonly #options: ForceOptions;
+  /** Some node knows that the upgrade is finished, although this node's copy of the configuration may lag. */
+  #isUpgraded = false;
 
   constructor(options: ForceOptions) {
     this.#options = options;
@@ -100,8 +104,11 @@ export class ForceSteps {
     const { context, view, force } = this.#options;
     const handOvers = commandsOf(prepared.get(group) ?? []);
     const announcement = await announcementOf(context, group, view);
+    const recovered = this.#isUpgraded || context.upgraded.isFinished
+      ? [stamp(encodeRecovered(group), parkingService, 0)]
+      : [];
     // The announcement advances etcd's counter only while the group owns it.
-    force(group, announcement ? [announcement, ...handOvers] : handOvers);
+    force(group, [...recovered, ...announcement ? [announcement] : [], ...handOvers]);
   }
 
   /** Call once the groups have been forced. Returns a sentence for each hand-over that has not taken effect. */
@@ -140,6 +147,7 @@ export class ForceSteps {
         .map(({ group, frontier }) => ({ group, frontier }));
       const question = { ...settlement.round, gone, ends, timeoutMs };
       const reports = await this.#ask(nodes, question, request.signal);
+      this.#isUpgraded ||= reports.some((one) => one?.isUpgraded);
       const isLast = settlement.add(reports);
       const silent = nodes.filter((_, at) => reports[at] === null);
       const behind = groupsToSettle(context, lost, nodes)
@@ -250,6 +258,7 @@ interface Question extends Round {
 
 interface Answer extends Report {
   readonly departures: readonly Departure[];
+  readonly isUpgraded?: boolean;
 }
 
 const settleCall = handledCall<Question, Answer>("recovery.settle");
@@ -276,5 +285,5 @@ async function answer(
     );
   const report = await reportOn(context, round, isStalled, { ...options, timeoutMs });
   const departures = ends.flatMap(({ group, frontier }) => departuresAfter(context, group, frontier));
-  return { ...report, departures };
+  return { ...report, departures, isUpgraded: context.upgraded.isFinished };
 }

@@ -222,8 +222,9 @@ export function hasLeft(topology: Topology | ClusterDocument, node: NodeId): boo
 export const metaAcceptorsMax = 5;
 
 /**
- * Adds the configuration group to a topology. Its acceptors are taken from those of the data groups, round-robin by
- * region, so that losing a region costs as few votes as possible.
+ * Adds the configuration group to a topology, with the acceptors of its first epoch: those of the data groups, round-robin by
+ * region. An empty node derives them from its file, so a change of this rule could give two releases disjoint quorums.
+ * `firstVoters` in placement.ts corrects the choice.
  */
 export function withMeta(topology: Topology): Topology {
   if (topology.groups.some(({ id }) => id === metaId)) return topology;

@@ -58,6 +58,17 @@ export function betterVoters(
 }
 
 /**
+ * Returns the acceptors for the first stored document. Those of `withMeta` are replaced immediately if others survive the loss
+ * of any region and they do not. Lesser improvements wait until the nodes have announced their hosts.
+ */
+export function firstVoters(document: ClusterDocument, down: readonly NodeId[]): readonly NodeId[] {
+  const { acceptors } = document.meta;
+  const better = betterVoters(document, down) ?? acceptors;
+  const survives = (ids: readonly NodeId[]): boolean => survivalOf(document, majorityOf(ids)).regions > 0;
+  return survives(better) && !survives(acceptors) ? better : acceptors;
+}
+
+/**
  * Returns live acceptors in place of all that are down, or null unless they survive more further failures. All new
  * acceptors must be up, so five of which two are down may become three. They are five again when nodes return.
  */

@@ -144,7 +144,9 @@ function remoteCopies(
   const stored = regionsOf([...voters, ...kept]);
   if (stored.size !== 1) return kept;
   const able = nodes.filter(({ region, isAbsent }) => !stored.has(region) && !isAbsent);
-  const added = able.find(({ region }) => declared.includes(region)) ?? able[0];
+  // A shard puts no new replica on a drained node, and would be left without this one.
+  const staying = able.filter(({ isDrained }) => !isDrained);
+  const added = staying.find(({ region }) => declared.includes(region)) ?? staying[0] ?? able[0];
   return added === undefined ? kept : [...kept, added];
 }
 

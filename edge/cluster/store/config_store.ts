@@ -11,6 +11,7 @@ import type { Effects } from "../../../services/call/effects.ts";
 import { defaultServiceLimits } from "../../../services/limits.ts";
 import { failureLog } from "../../util/failure_log.ts";
 import { ChangeQueue } from "./change_queue.ts";
+import { setMetaVoters } from "../changes/membership.ts";
 import type { Change } from "../document/change.ts";
 import { type Base, ConfigEntries, type Written } from "./config_entries.ts";
 import { type ClusterDocument, documentKey, initialDocument, type PublicKeys } from "../document/document.ts";
@@ -18,7 +19,7 @@ import type { FormerRoles } from "../document/former_roles.ts";
 import type { Actor, Facts } from "../rules/rule.ts";
 import { judge } from "../rules/table.ts";
 import { assertAllButKeys, assertChange, assertKeys } from "../rules/invariants.ts";
-import { silentIn } from "../document/placement.ts";
+import { firstVoters, silentIn } from "../document/placement.ts";
 import { outlineOf, type Stored } from "../document/range_layers.ts";
 import { forcedGroups, withAcceptorsRestored } from "../recovery/recovery.ts";
 import { Turns } from "./turns.ts";
@@ -211,14 +212,14 @@ export class ConfigStore {
 
   /** Stores the first document, unless another node has done so. `formerRoles`: the replicas that the nodes may still have on disk. */
   async found(topology: Topology, formerRoles: FormerRoles, options: CallOptions): Promise<void> {
-    const { keys, complete } = this.#options;
+    const { keys, complete, view } = this.#options;
     // A node stays a member of the groups that it has left, as after a runtime change, so that it erases their records.
     const groups = topology.groups.map((group) => {
       const left = topology.nodes.map(({ id }) => id).filter((node) => formerRoles[node]?.includes(group.id));
       return { ...group, members: [...new Set([...group.members, ...left])] };
     });
     const initial = { ...initialDocument({ ...topology, groups }, keys()), formerRoles };
-    const next = { ...initial, version: 1 };
+    const next = { ...setMetaVoters(initial, firstVoters(initial, silentIn(view()))), version: 1 };
     await this.#write(complete?.(next, initial) ?? next, { document: initial, version: null }, options);
   }
 

@@ -5,7 +5,7 @@ import { blockedIn, describeBlocked } from "../../health/blocked_text.ts";
 import { type Cluster, isAlive } from "../api/cluster.ts";
 import { follow } from "../api/follow.ts";
 import { useLive } from "../api/live.ts";
-import { type Command, nameOf, orderPath, presentOf, secondsBefore, timeOf } from "../api/order.ts";
+import { type Command, orderPath, presentOf, secondsBefore, targetOf, timeOf } from "../api/order.ts";
 import { groupOf, useOwners } from "../api/placement.ts";
 import type { Problem } from "../api/request.ts";
 import { usePermissions } from "../api/rights.ts";
@@ -67,11 +67,13 @@ function Latest({ cluster, filter }: Props): JSX.Element {
     follow<Command>([{ path, onLines, onProblem }], 1, signal);
   }, [groups.join(), latest]);
   const shown = [...latest.values()].filter(({ ops = [] }) =>
-    filter === "" || ops.some((op) => nameOf(op).includes(filter))
+    filter === "" || ops.some((op) => targetOf(op).includes(filter))
   ).sort((a, b) => a.position < b.position ? 1 : -1);
   const rows = shown.map(({ position, group, ops = [], count = 0 }) => {
-    const owners = ops.map((op) => "log" in op ? undefined : groupOf(withKeys, op));
-    const texts = ops.map((op) => `${op.op} ${nameOf(op)}`);
+    const owners = ops.map((op) =>
+      "log" in op ? undefined : "group" in op ? op.group : groupOf(withKeys, op)
+    );
+    const texts = ops.map((op) => `${op.op} ${targetOf(op)}`);
     return {
       id: position,
       cells: [

@@ -78,11 +78,15 @@ export interface Board {
   readonly messages: readonly ShownMessage[];
   /** What visitors have sent, the newest first. */
   readonly sent: readonly Sent[];
+  /** The milliseconds that each region's latest transfers took, the newest first; null for one that failed. */
+  readonly transfers: Readonly<Record<string, readonly (number | null)[]>>;
 }
 
 export interface ShownListener {
   readonly region: string;
   readonly groups: readonly string[];
+  /** For each other region, how many of its messages were also sent there. */
+  readonly shared: Readonly<Record<string, number>>;
   /** Where it listens; null if no node of the region is running. */
   readonly node: string | null;
   /** The group for which its stream has stalled. */

@@ -61,6 +61,10 @@ export function nameOf({ key, key64, log }: { key?: string; key64?: string; log?
   return key ?? key64 ?? log ?? "";
 }
 
+export function targetOf(op: OperationSummary): string {
+  return "group" in op ? op.group : nameOf(op);
+}
+
 export function majorOf(position: string): number {
   return parseInt(position.slice(0, 14), 16);
 }

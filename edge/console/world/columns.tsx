@@ -1,6 +1,6 @@
 /** The delivery order: one column per region, aligned by position. */
 import type { ComponentChildren, JSX } from "preact";
-import { type Command, nameOf } from "../api/order.ts";
+import { type Command, nameOf, targetOf } from "../api/order.ts";
 import type { Region } from "../api/scope.ts";
 import { type Row, rowsOf } from "./rows.ts";
 import type { Timeline } from "./timeline.ts";
@@ -114,7 +114,7 @@ export function describe(command: Command): string {
     case "move-logs":
       return `move ${logs || "logs"}`;
     case "txn":
-      return `txn ${[...new Set(ops.map(nameOf))].join(", ")}`;
+      return `txn ${[...new Set(ops.map(targetOf))].join(", ")}`;
     case "append":
       return `${logs} +${records ?? 1}`;
     case "retain":

@@ -11,7 +11,7 @@ export function Multicast(): JSX.Element | null {
   const board = usePoll<Board>("/v1/demo/messages", pollMs).value;
   const [problem, setProblem] = useState("");
   if (board === null) return null;
-  const { groups, listeners, messages, sent } = board;
+  const { groups, listeners, messages, sent, transfers } = board;
   const send = (event: TargetedSubmitEvent<HTMLFormElement>): void => {
     event.preventDefault();
     const fields = new FormData(event.currentTarget);
@@ -24,7 +24,7 @@ export function Multicast(): JSX.Element | null {
     }).catch((error) => setProblem(asProblem(error).message));
     event.currentTarget.querySelector("input")!.select();
   };
-  // A message that others wait behind stays in sight.
+  // A message that is being retried stays in sight.
   const reports = sent.filter(({ outcome }, at) => at === 0 && problem === "" || outcome === "unknown");
   return (
     <section class="multicast">
@@ -51,9 +51,17 @@ export function Multicast(): JSX.Element | null {
           <thead>
             <tr>
               <th>sent to</th>
-              {listeners.map(({ region, groups, node, waitsFor }) => (
+              {listeners.map(({ region, groups, shared, node, waitsFor }) => (
                 <th key={region} data-region={region}>
                   <b>{region}</b> listens to {groups.join(", ")}
+                  <p class="shared">
+                    shares {Object.entries(shared).map(([other, count]) =>
+                      `${count} with ${other}`
+                    ).join(", ")}
+                  </p>
+                  <p class="transfers">
+                    transfers, ms: {transfers[region]?.map((ms) => ms?.toFixed(0) ?? "✗").join(" ")}
+                  </p>
                   <p class="problem">{node === null ? "is down" : waitsFor && `waits for ${waitsFor}`}</p>
                 </th>
               ))}

@@ -21,6 +21,8 @@ const checkGraceMs: Millis = 250;
 const idleChecks = 6;
 /** After this many checks without a message, the peer may be about to close the link, and gets no request on it. */
 const quietChecks = 3;
+/** Nor does a peer that has received no heartbeat of this node for so long. A lost write would have an unknown outcome. */
+const deafMs: Millis = 1_000;
 /** How often the core is reminded of a peer that the host uses. */
 const remindMs: Millis = 1_000;
 /** Messages wait this long for a link that is opening, and at most this many. The drivers then queue or drop them. */
@@ -43,6 +45,7 @@ interface Open {
   /** Checks since the last message in either direction, and since the last one from the peer. */
   idle: number;
   quiet: number;
+  isDeaf: boolean;
   usedAt: Millis;
   readonly heldUntil: Millis;
   held: Message[] | null;
@@ -185,10 +188,14 @@ export class OnDemandLink implements Link {
     const open = this.#wake(peer);
     if (open === undefined) return null;
     this.#use(peer, open);
-    return open.quiet >= quietChecks ? null : this.#remember(peer, this.#link.channelTo(peer, isBulk));
+    if (open.quiet >= quietChecks || open.isDeaf) return null;
+    return this.#remember(peer, this.#link.channelTo(peer, isBulk));
   }
 
+  /** Call it once the peer has responded. */
   async openChannel(peer: NodeId): Promise<Channel | null> {
+    const open = this.#open.get(peer);
+    if (open !== undefined) open.isDeaf = false;
     return this.#remember(peer, await this.#link.openChannel(peer));
   }
 
@@ -235,6 +242,9 @@ export class OnDemandLink implements Link {
   #onMessage(from: NodeId, message: Message): void {
     const open = this.#isOnDemand ? this.#wake(from) : undefined;
     if (open !== undefined) open.quiet = 0;
+    if (open !== undefined && message.kind === "heartbeat") {
+      open.isDeaf = message.echoIncarnation === 0 || message.echoHeldMs >= deafMs;
+    }
     if (message.kind === "heartbeat") this.#events.clusters?.onHeartbeat(from, message);
     if (this.#isForeign(from)) return;
     if (this.#events.gate.mayReceive(from, message)) this.#events.onMessage(from, message);
@@ -252,6 +262,7 @@ export class OnDemandLink implements Link {
       open = {
         idle: 0,
         quiet: 0,
+        isDeaf: false,
         usedAt: -Infinity,
         heldUntil: this.#now() + holdMs,
         held,

@@ -18,7 +18,7 @@ import type {
   Refusal,
 } from "../../../core/effects.ts";
 import type { Departure } from "../../../core/hosting.ts";
-import type { GroupId, Lsn, Micros, Millis, Stamp } from "../../../core/ids.ts";
+import type { GroupId, Lsn, Micros, Millis, NodeId, Stamp } from "../../../core/ids.ts";
 import type { Timing } from "../../../core/group/parts.ts";
 import type { Undelivered } from "../../../core/group/read_leases/holding.ts";
 import type { CoreNode } from "../../../core/node.ts";
@@ -201,6 +201,10 @@ export class Host {
     return this.#stopped || this.#isDelivering
       ? null
       : this.#core.underLease(subscription, this.#clock.now());
+  }
+
+  coordinatorOf(group: GroupId): NodeId {
+    return this.#core.coordinatorOf(group);
   }
 
   outage(group: GroupId): Outage | null {

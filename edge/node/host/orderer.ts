@@ -14,6 +14,7 @@ import type {
   Envelope,
   Lost,
   Miss,
+  Pace,
   Refusal,
 } from "../../../core/effects.ts";
 import { CarillonError, type ErrorCode, type ErrorDetails } from "../../../core/errors.ts";
@@ -23,7 +24,7 @@ import type { Undelivered } from "../../../core/group/read_leases/holding.ts";
 import { lanesOf } from "../../../core/lanes.ts";
 import type { Position } from "../../../core/position.ts";
 import { errorFrom, type Parts } from "../../../core/reasons.ts";
-import { everyGroup, type NodeView } from "../../../core/view.ts";
+import type { NodeView } from "../../../core/view.ts";
 import type {
   GroupOutage,
   MultiGroupOrderer,
@@ -144,11 +145,11 @@ export class HostOrderer implements Orderer {
     payload: Uint8Array,
     refused: (error: CarillonError) => void,
     withinMs = Infinity,
-    canWait = false,
+    pace?: Pace,
   ): void {
     const ticket = this.#admit(group, payload, refused);
     if (ticket === null) return;
-    this.#host!.submit({ kind: "propose", group, payload, ticket, dueAt: this.#now() + withinMs, canWait });
+    this.#host!.submit({ kind: "propose", group, payload, ticket, dueAt: this.#now() + withinMs, pace });
   }
 
   readonly multiGroup: MultiGroupOrderer = {
@@ -376,7 +377,7 @@ export class HostOrderer implements Orderer {
   }
 
   coordinatorOf(id: GroupId): NodeId {
-    return everyGroup(this.view()).find(({ group }) => group === id)?.coordinator ?? 0;
+    return hasGroup(this.topology, id) ? this.#host?.coordinatorOf(id) ?? 0 : 0;
   }
 
   heardNodes(): readonly NodeId[] {

@@ -129,6 +129,8 @@ function ofOperation(store: Store, operation: Operation): Growths {
     }
     case "enqueue":
       return ofNewEntry;
+    case "multicast":
+      return ["parked"];
     case "append":
       return operation.isLetter ? [] : ofAppend;
     default:

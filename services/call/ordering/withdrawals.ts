@@ -17,7 +17,7 @@ export function withdrawalsOf(context: Context): Withdrawals {
   const send = async (group: GroupId, parked: Parked, blockedBy: readonly GroupId[]): Promise<void> => {
     const { position, origin } = parked;
     const bytes = encodeResolve({
-      decisions: [{ position, origin, commits: false, blockedBy }],
+      decisions: [{ position, origin, step: { kind: "withdraw", blockedBy } }],
       progress: [],
     });
     await order(context, {
@@ -42,7 +42,10 @@ export function withdrawalsOf(context: Context): Withdrawals {
       });
       return true;
     },
-    errorOf: ({ position }, blockedBy) =>
-      blockedError(context.orderer, { position, blockedBy }, "execute a command"),
+    errorOf({ position, claims: own }, blockedBy) {
+      const claims = context.replicas.ofUsers.flatMap(({ parking }) => [...parking.conflicts(own)])
+        .flatMap((other) => other.blockedBy === null ? [] : other.claims);
+      return blockedError(context.orderer, { position, blockedBy, claims }, own, "execute a command");
+    },
   };
 }

@@ -2,6 +2,7 @@
 import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Millis } from "../../../core/ids.ts";
 import { comparePositions, type Position } from "../../../core/position.ts";
+import { reasonOf } from "../../../core/reasons.ts";
 import { metaId } from "../../../core/topology.ts";
 import { prefixEnd } from "../../machines/keys.ts";
 import {
@@ -15,7 +16,7 @@ import {
 } from "../../machines/command.ts";
 import { ifAtVersion, opPut, opPutFor } from "../../machines/kv/command.ts";
 import type { Reply } from "../../machines/machine.ts";
-import { type Claim, keysOf, logOf, rangeClaim } from "../../machines/parking/claims.ts";
+import { type Claim, keysOf, logOf, logsClaim, rangeClaim } from "../../machines/parking/claims.ts";
 import type { MultiGroupId } from "../../machines/parking/parking.ts";
 import { binaryString, positionBytes, Reader } from "../../memory/bytes.ts";
 import type { Replica } from "../../replica/replica.ts";
@@ -91,7 +92,8 @@ export function refusalOfQuota(
   return reserveLater(context, checkOf(context, command), verdict, null).then(
     (release) => void release(),
     // Another delegate may be able to catch up.
-    (error: CarillonError) => "quota" in error.facts ? error : undefined,
+    (error: CarillonError) =>
+      "quota" in error.facts || reasonOf(error)?.kind === "blocked" ? error : undefined,
   );
 }
 
@@ -175,19 +177,13 @@ export function checkOf(context: Context, command: Command): Check {
         replicasOf(context, command).map(async (replica) => {
           await ready(context, replica, options, what);
           if (replica.parking.isEmpty) return;
-          // A parked command may have been acknowledged. One that is blocked has not.
-          await Promise.allSettled(
-            prefixesOf(context, command).map((from) =>
-              executed(
-                context,
-                replica,
-                rangeClaim({ from, to: prefixEnd(from) }),
-                replica.applied,
-                options,
-                what,
-              )
-            ),
-          );
+          // A parked command may have been acknowledged, and may free room.
+          const { applied } = replica;
+          for (const from of prefixesOf(context, command)) {
+            for (const claim of [rangeClaim({ from, to: prefixEnd(from) }), logsClaim(from)]) {
+              await executed(context, replica, claim, applied, options, what);
+            }
+          }
         }),
       ),
   };
@@ -266,7 +262,8 @@ function releaseAt(context: Context, command: Command, position: Position, relea
         parked.waiters.delete(wake);
         again();
       };
-      return void parked.waiters.add(wake);
+      parked.waiters.add(wake);
+      return replica.parking.events.onAwaited?.(parked);
     }
   }
   release();

@@ -9,6 +9,7 @@ import { errorFrom } from "../../../core/reasons.ts";
 import { keyedBit, txnService } from "../../machines/command.ts";
 import { textBinary } from "../../memory/text.ts";
 import type { Context } from "../context.ts";
+import { ifBlocked } from "../reads/blocked.ts";
 import { waitingOf } from "../memory/new_keys.ts";
 import type { Command } from "../order.ts";
 import { type PeerCall, peerCall } from "../peers/operations.ts";
@@ -124,7 +125,7 @@ const changesCall: PeerCall<Part, Demand[]> = peerCall(
   "quota.changes",
   async (context, { group, service, bytes, elsewhere }, options) => {
     const check = checkOf(context, commandOfPart(group, service, bytes, elsewhere));
-    await check.catchUp(options);
+    await check.catchUp(options).catch(ifBlocked);
     const own = check.demands().filter(({ isElsewhere, purpose }) => !isElsewhere && purpose === undefined);
     const byPrefix = Map.groupBy(own, ({ name }) => context.quotas.rules.matches(name).at(-1)?.prefix ?? "");
     return [...byPrefix].map(([name, demands]) => {

@@ -9,6 +9,7 @@ import type { Footprint } from "../../machines/kv/footprint.ts";
 import { plainName } from "../../machines/log/command.ts";
 import { binaryText } from "../../memory/text.ts";
 import type { Context } from "../context.ts";
+import { ifBlocked } from "../reads/blocked.ts";
 import { waitingOf } from "../memory/new_keys.ts";
 import { type Account, type Resource, resources } from "./account.ts";
 import { type Amounts, regionOfUsage } from "./measure.ts";
@@ -133,6 +134,8 @@ export function reserveLater(
     const caughtUp = first && optional(catchUp(waiting));
     const beganMs = context.mono();
     const refreshed = new Set<Account>();
+    // A blocked command may have freed room.
+    let blocked: CarillonError | undefined;
     await turn;
     while (requests.has(request)) {
       const verdict = tryReserve(context, demands());
@@ -142,10 +145,10 @@ export function reserveLater(
         MARK: mark?.("quota: a write waits for those in flight");
         if (context.mono() - beganMs >= pendingMsMax) throw exceeded(what(), verdict);
         await new Promise<void>((resolve) => cancel = after(pollMs, resolve));
-      } else if (refreshed.has(verdict.account)) throw exceeded(what(), verdict);
+      } else if (refreshed.has(verdict.account)) throw blocked ?? exceeded(what(), verdict);
       else {
         refreshed.add(verdict.account);
-        await (caughtUp ?? catchUp(waiting));
+        await (caughtUp ?? catchUp(waiting)).catch((error) => blocked = ifBlocked(error));
         await verdict.account.readTrimmed(replicas);
         await askSiblings(context, verdict.account, context.mono() - beganMs);
       }

@@ -2,7 +2,7 @@
 import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions, type Position } from "../../../core/position.ts";
-import { errorFrom } from "../../../core/reasons.ts";
+import { errorFrom, reasonOf } from "../../../core/reasons.ts";
 import { groupName } from "../../../core/topology.ts";
 import type { Blocked, CallOptions, ReadOptions } from "../../api.ts";
 import type { Context } from "../context.ts";
@@ -11,11 +11,11 @@ import { plainName } from "../../machines/log/command.ts";
 import { binaryText } from "../../memory/text.ts";
 import { parseAfter } from "../arguments/parse.ts";
 import { isStrictRead } from "../arguments/strict_read.ts";
-import { headerBytes, keyedBit, readKey } from "../../machines/command.ts";
+import { headerBytes, keyedBit, readKey, stamp } from "../../machines/command.ts";
 import { Reader } from "../../memory/bytes.ts";
 import { withOutcome } from "../effects.ts";
 import type { Replica } from "../../replica/replica.ts";
-import { type Claim, keysOf, logOf } from "../../machines/parking/claims.ts";
+import { type Claim, keysOf, logOf, overlaps } from "../../machines/parking/claims.ts";
 import type { Parked } from "../../machines/parking/parked.ts";
 import { unixMs } from "../time.ts";
 
@@ -39,8 +39,13 @@ export function readable(
   if (consistency === "linearizable" || consistency === "session" && isStrictRead(options)) {
     return executed(context, replica, claim, replica.applied, options, what);
   }
-  if (consistency === "local" || options?.after === undefined) return null;
-  return executed(context, replica, claim, parseAfter(options.after), options, what);
+  if (consistency !== "local" && options?.after !== undefined) {
+    return executed(context, replica, claim, parseAfter(options.after), options, what);
+  }
+  // This read does not wait, but its caller may be polling.
+  const writer = replica.parking.firstWriter(claim);
+  if (writer !== undefined) context.replicas.parkingEvents.onAwaited?.(writer);
+  return null;
 }
 
 /** Like `readable`, for the commands up to a position that the replica has passed. */
@@ -55,18 +60,25 @@ export function executed(
   return until(context, options, what, () => {
     const writer = replica.parking.firstWriter(claim);
     return writer !== undefined && comparePositions(writer.position, upTo) <= 0 ? writer : undefined;
-  });
+  }, () => [claim]);
 }
 
-/** Waits until `next` finds no parked command. Returns null if it finds none now. */
+/** For `catch`: returns the error of a wait for blocked data, and throws any other. */
+export function ifBlocked(error: CarillonError): CarillonError {
+  if (reasonOf(error)?.kind !== "blocked") throw error;
+  return error;
+}
+
+/** Waits until `next` finds no parked command. Returns null if it finds none now. `claims`: see `blockedError`. */
 export function until(
   context: Context,
   options: CallOptions | undefined,
   what: () => string,
   next: () => Parked | undefined,
+  claims: () => readonly Claim[] = () => [],
 ): Promise<void> | null {
   if (next() === undefined) return null;
-  const { requests, orderer } = context;
+  const { requests, orderer, replicas } = context;
   let parked: Parked | undefined;
   let poll = (): void => {};
   return requests.ask<void>({ what, options, write: false, phase: "conflict" }, (request) => {
@@ -75,8 +87,11 @@ export function until(
       parked = next();
       if (parked === undefined) requests.settle(request, undefined);
       else if (parked.blockedBy !== null) {
-        requests.fail(request, blockedError(orderer, parked, what()));
-      } else parked.waiters.add(poll);
+        requests.fail(request, blockedError(orderer, parked, claims(), what()));
+      } else {
+        parked.waiters.add(poll);
+        replicas.parkingEvents.onAwaited?.(parked);
+      }
     };
     poll();
   }).finally(() => parked?.waiters.delete(poll));
@@ -96,10 +111,11 @@ export function refuseBlocked(
   let isCongested = false;
   for (const group of groups) {
     const replica = replicas.replicaOf(group, service);
-    if (replica === undefined || replica.parking.isEmpty) continue;
+    if (replica === undefined || !replica.parking.hasStalls) continue;
     const { parking, applied } = replica;
-    for (const parked of parking.conflicts(parking.claimsOf(service, applied, bytes, headerBytes))) {
-      if (parked.blockedBy !== null) throw blockedError(orderer, parked, what());
+    const claims = parking.claimsOf(service, applied, bytes, headerBytes);
+    for (const parked of parking.conflicts(claims)) {
+      if (parked.blockedBy !== null) throw blockedError(orderer, parked, claims, what());
       isCongested ||= parked.isCongested;
     }
   }
@@ -112,23 +128,39 @@ export function refusalOfPart(
   { parking, applied }: Replica,
   part: Uint8Array,
 ): CarillonError | null {
-  if (parking.isEmpty) return null;
+  if (!parking.hasStalls) return null;
   const what = "order a command";
   const reader = new Reader().reset(part, headerBytes);
   const keyed = part[0]! >= keyedBit ? readKey(reader) : null;
   const holder = keyed === null ? undefined : parking.holderOf(keyed.key);
+  const claims = parking.claimsOf(part[0]! % keyedBit, applied, part, reader.at);
   // That is an earlier attempt, which may yet commit.
-  if (holder?.blockedBy) return withOutcome(blockedError(orderer, holder, what), "unknown");
+  if (holder?.blockedBy) return withOutcome(blockedError(orderer, holder, claims, what), "unknown");
   let isCongested = false;
-  for (const parked of parking.conflicts(parking.claimsOf(part[0]! % keyedBit, applied, part, reader.at))) {
-    if (parked.blockedBy !== null) return blockedError(orderer, parked, what);
+  for (const parked of parking.conflicts(claims)) {
+    if (parked.blockedBy !== null) return blockedError(orderer, parked, claims, what);
     isCongested ||= parked.isCongested;
   }
   if (!isCongested) return null;
   return holder === undefined ? congestedError(what) : withOutcome(congestedError(what), "unknown");
 }
 
-function congestedError(what: string): CarillonError {
+/** What blocks a command that was ordered before that was known. `service` may have the bit for an idempotency key. */
+export function blockerOf(
+  { replicas, orderer }: Context,
+  groups: readonly GroupId[],
+  service: number,
+  bytes: Uint8Array,
+): string | undefined {
+  const command = stamp(bytes.slice(), service, 0);
+  for (const group of groups) {
+    const replica = replicas.replicaOf(group, service % keyedBit);
+    const reason = replica && reasonOf(refusalOfPart(orderer, replica, command));
+    if (reason?.kind === "blocked") return reason.text;
+  }
+}
+
+export function congestedError(what: string): CarillonError {
   return errorFrom("overloaded", {
     action: what,
     text: "multi-group commands on the same data arrive faster than their groups can exchange votes",
@@ -136,25 +168,42 @@ function congestedError(what: string): CarillonError {
   }, { retryable: true, retryAfterMs: 1_000 });
 }
 
+/** Names only one of the caller's `own` claims, since the blocked command may be another tenant's. */
 export function blockedError(
   { topology, timekeeping }: Context["orderer"],
-  { blockedBy, position }: Pick<Parked, "blockedBy" | "position">,
+  { blockedBy, position, claims }: Pick<Parked, "blockedBy" | "position" | "claims">,
+  own: readonly Claim[],
   what: string,
 ): CarillonError {
   const groups = blockedBy!.map((group) => groupName(topology, group));
   const who = groups.length === 1
     ? `group ${groups[0]}, which does`
     : `groups ${groups.join(", ")}, which do`;
+  const [data, facts] = describeClaim(
+    own.find((one) => claims.some((held) => (one.writes || held.writes) && overlaps(one, held))),
+  );
   return errorFrom("no-quorum", {
     kind: "blocked",
     action: what,
-    text: `an earlier command on the same data waits for ${who} not respond`,
+    text: `an earlier command on ${data} waits for ${who} not respond`,
     remark: "; nothing was written, so try again later",
   }, {
     retryable: true,
     retryAfterMs: 1_000,
-    facts: { groups, sinceMs: unixMs(position.major, timekeeping.times()) },
+    facts: { ...facts, groups, sinceMs: unixMs(position.major, timekeeping.times()) },
   });
+}
+
+/** The key within a range is not named: a caller may be allowed to add or delete keys that it may not list. */
+function describeClaim(claim: Claim | undefined): readonly [text: string, facts?: object] {
+  if (claim === undefined) return ["the same data"];
+  const [keys, log] = [keysOf(claim), logOf(claim)];
+  if (log !== null && claim.to !== null) return ["a log with this prefix"];
+  if (log !== null) return [`log "${plainName(log)}"`, { log: plainName(log) }];
+  if (keys === null) return ["the group's messages", { messages: true }];
+  if (claim.to !== null) return ["a key in this range"];
+  const key = binaryText(keys.from);
+  return key === null ? ["a binary key of this call"] : [`key ${JSON.stringify(key)}`, { key }];
 }
 
 /** The maximum number of keys, and of logs, in a report. */

@@ -175,8 +175,7 @@ async function lock(context: Context, ranges: Ranges, { what, options }: Calling
       groups,
       bytes: encodeReadLock([...ranges.values()].flat()),
       partOf: (group) => encodeReadLock(ranges.get(group)!),
-      // Without a commit vote, the lock of a single group would not expire.
-      hasCommitVotes: true,
+      isReadLock: true,
       what,
       options,
     }, groups);

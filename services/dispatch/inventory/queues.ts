@@ -4,10 +4,12 @@ import { groupName } from "../../../core/topology.ts";
 import type { CallOptions, ListedConsumer, ListedSchedule, QueuePage, QueuesOptions } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { peerCall } from "../../call/peers/operations.ts";
+import { ifBlocked, readable } from "../../call/reads/blocked.ts";
 import { ready } from "../../call/ready.ts";
 import { logsPerStep, stepwise } from "../../call/pacing/stepwise.ts";
 import { readCatalog } from "../../log/catalog_calls.ts";
 import { type Homed, plainName } from "../../machines/log/command.ts";
+import { logClaim } from "../../machines/parking/claims.ts";
 import { tableOf } from "../../machines/queue/tables.ts";
 import { infoOf } from "../../queue/info.ts";
 import { scheduleOf } from "../../queue/schedule/calls.ts";
@@ -30,18 +32,20 @@ export async function listQueues(
   const timeoutMs = Math.min(catalogMs, Math.ceil(survey.options.timeoutMs! / 2));
   const catalog = await readCatalog(context, { ...survey.options, timeoutMs }, what).catch(ignoreOutage);
   const [consumers, schedules]: [ListedConsumer[], ListedSchedule[]] = [[], []];
+  let isConfirmed = catalog !== undefined;
   const page = (cursor: string | null): QueuePage => ({
     consumers,
     ...options.schedules && { schedules },
     cursor,
     unavailable: survey.unavailable,
-    ...catalog === undefined && { unconfirmed: true },
+    ...!isConfirmed && { unconfirmed: true },
   });
   let searched = 0;
   for await (const listed of stepwise(context, listedLogs(context, prefix, cursor))) {
     checkWanted(context, options, what);
     const logs = listed.filter(({ name }) => isVisible(plainName(name)));
     const parts = await listAll(context, survey, options.schedules ? schedulesCall : queuesCall, logs, limit);
+    isConfirmed &&= !parts.some(({ isBlocked }) => isBlocked);
     const found = Map.groupBy(parts.flatMap((part) => part.consumers), ({ log }) => log);
     const scheduled = Map.groupBy(parts.flatMap((part) => part.schedules ?? []), ({ log }) => log);
     for (const name of logs.map(({ name }) => plainName(name))) {
@@ -80,6 +84,8 @@ interface Listed {
   readonly schedules?: ListedSchedule[];
   /** The logs of which the group has no copy any more. One that it is handing over is listed as it was then. */
   readonly left: Homed[];
+  /** A blocked log's consumers are listed as they were before. */
+  readonly isBlocked?: boolean;
 }
 
 const queuesCall = peerCall(
@@ -102,8 +108,11 @@ async function listHere(
   await ready(context, hosted.replica, options, what);
   const [group, { machine }] = [groupName(orderer.topology, home), replicas.queue(home)];
   const [consumers, schedules, left]: [ListedConsumer[], ListedSchedule[], Homed[]] = [[], [], []];
+  let isBlocked = false;
   for (const log of logs) {
     if (consumers.length + schedules.length >= limit) break;
+    const parked = readable(context, hosted.replica, logClaim(log.name), options, what);
+    if (parked !== null && await parked.catch(ifBlocked)) isBlocked = true;
     if (replicas.logMoves.get(home)?.machine.holding(log.name)?.data === "none") left.push(log);
     for (const [name, state] of machine.of(log.name)) {
       consumers.push({ ...infoOf(context, { ...log, ...hosted }, plainName(log.name), name, state), group });
@@ -112,5 +121,5 @@ async function listHere(
       schedules.push({ log: plainName(log.name), ...scheduleOf(row, hosted.replica.applied) });
     }
   }
-  return { consumers, ...withSchedules && { schedules }, left };
+  return { consumers, ...withSchedules && { schedules }, left, isBlocked };
 }

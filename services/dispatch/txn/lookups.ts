@@ -9,7 +9,7 @@ import { remapped } from "../../kv/remapped.ts";
 import { withoutConsistency } from "../../log/find.ts";
 import type { KeyRange } from "../../machines/keys.ts";
 import type { Operation } from "../../machines/txn/command.ts";
-import { isOnLog } from "../../machines/txn/kinds.ts";
+import { isMessage, isOnLog } from "../../machines/txn/kinds.ts";
 import { addedRange, movedKey } from "../../machines/txn/ranges.ts";
 import { what as committing } from "../../txn/steps.ts";
 import { loadCurrent, type Loaded, type Placed, type Wanted } from "../../txn/load.ts";
@@ -45,7 +45,7 @@ export async function firstMoved(
   const remote = new Map<GroupId, KeyRange[]>();
   for (const operation of operations) {
     const { group } = operation;
-    if (isOnLog(operation)) continue;
+    if (isOnLog(operation) || isMessage(operation)) continue;
     if (context.peers.serves(group)) {
       const key = movedKey(context.replicas.kv(group).machine, operation);
       if (key !== null) return { group, key };

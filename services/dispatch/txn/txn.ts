@@ -18,7 +18,7 @@ import { binaryText } from "../../memory/text.ts";
 import { awaitMove, firstMoved, loadAnywhere } from "./lookups.ts";
 import { learns } from "../../replica/replicas.ts";
 import { partsOf } from "../../txn/ranges.ts";
-import { distinctFailures, distinctResults } from "../../txn/replay.ts";
+import { distinctFailures, distinctResults, impliedResult } from "../../txn/replay.ts";
 import type { Content } from "../../memory/content.ts";
 import { orderParts } from "../../call/order.ts";
 import type { Partitions } from "../../call/partitions.ts";
@@ -42,12 +42,15 @@ import { checkRanges } from "./unclear_ranges.ts";
 import { isSameType, needsLookup, placeEtcd, splitEtcd } from "./etcd.ts";
 import { headOf, type KnownHead, rules } from "../../machines/txn/updates.ts";
 import { isCheck, isComputed, rangeOf, reads, type Step, Steps, what, writes } from "../../txn/steps.ts";
-import type { Reply } from "../../machines/machine.ts";
+import type { BadRequest, Reply } from "../../machines/machine.ts";
 import type { Failed } from "../../machines/txn/decision.ts";
 import { checkTimed, unixMs } from "../../call/time.ts";
 import { load } from "../../txn/load.ts";
-import { isOnJob, isOnLog } from "../../machines/txn/kinds.ts";
+import { isMessage, isOnJob, isOnLog } from "../../machines/txn/kinds.ts";
 import { jobOperation } from "./jobs.ts";
+import { askedMessage, placeMessage } from "./message.ts";
+import { untilBegun } from "../../call/ordering/new_groups.ts";
+import { pastFences } from "../../multicast/fence.ts";
 import { countSince, withDeadlines } from "./range_checks.ts";
 import { checked, confirmed } from "../logs/relocation.ts";
 
@@ -72,7 +75,7 @@ interface Attempt {
 
 /** A step whose operation needs nothing but its groups. */
 type PlainStep = Step & {
-  readonly kind: "check" | "put" | "add" | "delete" | "get" | "list" | "erase" | "etcd";
+  readonly kind: "check" | "put" | "add" | "delete" | "get" | "list" | "erase" | "etcd" | "multicast";
 };
 
 export class Transaction extends Steps {
@@ -94,6 +97,10 @@ export class Transaction extends Steps {
     if (steps.some(isOnJob)) checkTimed(context, "use jobs in a transaction");
     const unclear = checkRanges(context, steps, options);
     if (unclear !== undefined) await unclear;
+    const message = steps.find(isMessage);
+    const sent = message === undefined ? [] : placeMessage(context, message);
+    const beginning = message === undefined ? null : untilBegun(context, groupsOf(sent), this.#what, options);
+    if (beginning !== null) await beginning;
     const earlier = options?.idempotencyKey === undefined
       ? []
       : steps.flatMap((step) =>
@@ -106,7 +113,7 @@ export class Transaction extends Steps {
       const placed = steps.every((step) => this.#isPlain(step, isRetry))
         ? steps.map((step) => this.#placePlain(step, attempt))
         : await Promise.all(steps.map((step) => this.#place(step, attempt)));
-      const operations = placed.some(Array.isArray) ? placed.flat() : placed as Operation[];
+      const operations = placed.some(Array.isArray) ? [...sent, ...placed.flat()] : placed as Operation[];
       const result = await this.#order(steps, operations, attempt);
       if (result !== null) return result;
       if (attempt.refusal !== null) throw attempt.refusal;
@@ -211,6 +218,9 @@ export class Transaction extends Steps {
         };
       case "add":
         return { ...step, kind: "put", ...routeAdd(this.#context, partitions, step, position) };
+      case "multicast":
+        // Its operations go before all others.
+        return [];
       case "delete":
         return { kind, number, group: partitions.groupOf(key), key };
       case "etcd":
@@ -321,6 +331,8 @@ export class Transaction extends Steps {
     }
     // A part that waits must be able to withdraw, or it would block the ranges of the others for as long.
     const ranged = groups.length > 1 ? operations.filter(spansKeys) : [];
+    const addressed = groupsOf(operations.filter(isMessage));
+    const sends = addressed.length > 0;
     const bytes = encodeTxn(operations);
     const key = options?.idempotencyKey;
     const isOfFunction = key !== undefined && isFunctionKey(key);
@@ -330,11 +342,15 @@ export class Transaction extends Steps {
       groups,
       bytes,
       claims: operations.length,
+      isNew: sends,
       partOf: (group: GroupId) =>
         encodeTxn(
           operations.filter((one) => one.group === group),
           ranged.some((one) => one.group !== group),
+          sends && !addressed.includes(group),
         ),
+      implied: (group: GroupId, isCommitted: boolean) =>
+        impliedResult(operations.filter((one) => one.group === group), isCommitted),
       identity: key === undefined
         ? bytes
         : isOfFunction
@@ -343,7 +359,9 @@ export class Transaction extends Steps {
       what: this.#what,
       options,
     };
-    const byGroup = await orderParts<Applied>(context, command, groups);
+    const send = (): Promise<Map<GroupId, Reply<Exclude<Applied, BadRequest>>>> =>
+      orderParts<Applied>(context, command, groups);
+    const byGroup = await (sends ? pastFences(context, this.#what, options, send) : send());
     const replies = [...byGroup.values()];
     const [first] = replies;
     attempt.position = first!.position;
@@ -363,7 +381,8 @@ export class Transaction extends Steps {
     }
     const isDone = first!.replayed === true;
     if (isDone || replies.some(({ result }) => result.kind === "moved")) {
-      const left = await firstMoved(context, operations, this.#what, options);
+      const reachable = operations.filter(({ group }) => !byGroup.get(group)!.isImplied);
+      const left = await firstMoved(context, reachable, this.#what, options);
       if (left !== null) {
         // The result for keys that have moved since is stored in their new group.
         await awaitMove(context, this.#partitions, {
@@ -411,7 +430,7 @@ export class Transaction extends Steps {
     const outcomes: TxnOutcome[] = [];
     for (const done of all) {
       const { kind, number } = done;
-      if (kind === "put") outcomes[number] = { kind };
+      if (kind === "put" || kind === "multicast") outcomes[number] = { kind };
       else if (kind === "delete") outcomes[number] = { kind, existed: done.existed };
       else if (kind === "append") outcomes[number] = { kind, offset: done.offset };
       else if (kind === "number") {
@@ -488,6 +507,8 @@ function asked(step: Step): Operation {
     case "update":
     case "etcd":
       return { ...step, group: 0, known: null };
+    case "multicast":
+      return askedMessage(step);
     case "list":
       return { ...step, group: 0, to: null };
     case "unchanged":

@@ -39,6 +39,32 @@ export interface Late {
   count: number;
 }
 
+/**
+ * The changes of released commands, by the number of a retained placeholder. They are stored in its run: an object for each
+ * would slow every garbage collection for as long as the history lasts.
+ */
+class Lates {
+  readonly #log: RecordLog;
+
+  constructor(log: RecordLog) {
+    this.#log = log;
+  }
+
+  get(placeholder: number): Late | undefined {
+    const { addresses, first } = this.#log.runOf(placeholder);
+    const at = 2 * (placeholder - first);
+    const count = noAddress - addresses[at + 1]!;
+    return count === 0 ? undefined : { from: noAddress - addresses[at]!, count };
+  }
+
+  set(placeholder: number, { from, count }: Late): void {
+    const { addresses, first } = this.#log.runOf(placeholder);
+    const at = 2 * (placeholder - first);
+    addresses[at] = noAddress - from;
+    addresses[at + 1] = noAddress - count;
+  }
+}
+
 /** A command that is still parked. */
 export interface Held {
   readonly position: Position;
@@ -56,8 +82,7 @@ export class Changes extends RecordLog {
   isPurging = false;
   /** By formatted position. */
   readonly held = new Map<string, Held>();
-  /** The changes of released commands, by the number of their placeholder. */
-  readonly lates = new Map<number, Late>();
+  readonly lates: Lates = new Lates(this);
   readonly purged = new PurgedKeys();
 
   constructor(oldest: Position, files: DataFiles) {
@@ -88,10 +113,7 @@ export class Changes extends RecordLog {
     const previous = run.previous(record);
     this.bytes -= this.weight(run, record);
     if (previous !== noAddress) this.files.free(this.files.follow(previous));
-    else if (run.kind(record) === placeholderKind) {
-      this.lates.delete(this.first);
-      this.purged.delete(this.first);
-    }
+    else if (run.kind(record) === placeholderKind) this.purged.delete(this.first);
     if (run.ownsWritten(record)) this.files.free(this.files.follow(run.written(record)));
     super.shift();
   }

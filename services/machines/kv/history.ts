@@ -63,6 +63,7 @@ export class History {
   #renewals = new Renewals(start);
   readonly #evictor: Evictor;
   readonly #listeners = new Listeners<Listener>();
+  onListen: (range: KeyRange) => void = () => {};
   readonly #reader = new Reader();
   /** The position of the last keep-alive, or of the last change before a restore. */
   #touched: Position = start;
@@ -540,7 +541,14 @@ export class History {
    */
   listen(cursor: Cursor, changed: () => void, wantsRenewals = false): () => void {
     cursor.state = "reads";
+    this.onListen(cursor);
     return this.#listeners.add({ from: cursor.from, to: cursor.to, cursor, changed, wantsRenewals });
+  }
+
+  hasListener(range: KeyRange): boolean {
+    let isFound = false;
+    this.#listeners.eachOverlapping([range], () => isFound = true);
+    return isFound;
   }
 
   /**

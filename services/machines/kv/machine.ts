@@ -7,7 +7,7 @@ import { defaultServiceLimits } from "../../limits.ts";
 import { binaryString, Reader, Writer } from "../../memory/bytes.ts";
 import { readType, skipType, typeBytes, writeType } from "../../memory/content.ts";
 import { Hash } from "../../memory/hash.ts";
-import { type Claim, keysOf } from "../parking/claims.ts";
+import { type Claim, keysOf, rangeClaim } from "../parking/claims.ts";
 import type { CommitVote } from "../parking/parked.ts";
 import { AdoptedRecords } from "../idempotency/adopted.ts";
 import { badRequest, type Machine, type Outcomes } from "../machine.ts";
@@ -88,6 +88,7 @@ export class KvMachine implements Machine {
   readonly #steps: MoveSteps;
   /** Called when `firstDeadline` may be earlier than before. */
   onDeadline: () => void = () => {};
+  onSubscribe: (claim: Claim) => void = () => {};
   /** Whether a parked command touches the key. Such a key does not expire, since commit votes may depend on it. */
   isHeld: (key: string) => boolean = () => false;
   #entries: Entries;
@@ -114,6 +115,7 @@ export class KvMachine implements Machine {
     this.#isKeyless = isKeyless;
     const bounds = { bytes: historyBytes, indexBytes: historyIndexBytes, deletionIndexBytes, after: null };
     this.history = new History(files, bounds);
+    this.history.onListen = (range) => this.onSubscribe(rangeClaim(range));
     this.adopted = new AdoptedRecords(idempotencyKeys, files);
     this.#steps = new MoveSteps(this.moves, this.adopted, this.history);
     this.#entries = this.#listening(new Entries(files));
@@ -184,6 +186,12 @@ export class KvMachine implements Machine {
     const key = keysOf(claim)?.from;
     // Commands also claim etcd's counter without naming it.
     return key !== undefined && key !== counterKey && this.moves.hasLeft(key);
+  }
+
+  /** A command that only reads a key still delays its expiry. */
+  isWatched(claim: Claim): boolean {
+    const keys = claim.writes || this.mayExpire(claim) ? keysOf(claim) : null;
+    return keys !== null && this.history.hasListener(keys);
   }
 
   hold(position: Position, claims: readonly Claim[], isRestored: boolean): void {

@@ -79,7 +79,7 @@ export class Run implements RunName {
   bytes: Uint8Array;
   used = 0;
   count = 0;
-  /** Two for each record: the item that it wrote, and the item that it replaced. */
+  /** Two for each record: the item that it wrote, and the item that it replaced. For lower values than `noAddress`, see `Lates`. */
   addresses: Float64Array;
   hasPlaceholders = false;
   hasLateRecords = false;
@@ -232,11 +232,11 @@ export class Run implements RunName {
   }
 
   written(record: number): number {
-    return this.addresses[2 * record]!;
+    return Math.max(this.addresses[2 * record]!, noAddress);
   }
 
   previous(record: number): number {
-    return this.addresses[2 * record + 1]!;
+    return Math.max(this.addresses[2 * record + 1]!, noAddress);
   }
 
   /** Whether the item that the record wrote has left the state without a record that replaced it. This is not stored. */

@@ -55,6 +55,7 @@ export class LogMachine implements Machine {
   forgetMoves: (name: string) => boolean = () => true;
   /** Set by the queues, whose totals depend on the extents of the logs. */
   onChange: (name: string) => void = () => {};
+  onSubscribe: (claim: Claim) => void = () => {};
   /** Set by the queues. Unlike retention, a trim by a user also deletes unfinished jobs. */
   onTrim: (name: string, offset: number) => void = () => {};
   /** The logs that were deleted, for the node's erasure, which empties it. */
@@ -362,12 +363,17 @@ export class LogMachine implements Machine {
    * Returns a function that ends the watch.
    */
   watch(name: string, changed: () => void): () => void {
+    this.onSubscribe(logClaim(name));
     const watchers = this.#watchers.get(name) ?? new Set();
     this.#watchers.set(name, watchers.add(changed));
     return () => {
       watchers.delete(changed);
       if (watchers.size === 0 && this.#watchers.get(name) === watchers) this.#watchers.delete(name);
     };
+  }
+
+  isWatched(claim: Claim): boolean {
+    return claim.writes && this.#watchers.size > 0 && this.#watchers.has(logOf(claim) ?? "");
   }
 
   stats(): {

@@ -46,6 +46,12 @@ export class MulticastMachine implements Machine {
     this.repeats.add(position);
   }
 
+  /** For the message of a transaction that commits. The replica has passed over it when the transaction arrived. */
+  send(position: Position, body: Uint8Array): void {
+    this.repeats.remove(position);
+    this.retained.add(position, body);
+  }
+
   /** A message for one group changes no state, so it is not parked. Its sender and the listeners wait instead. */
   claims(_position: Position, _reader: Reader, isForSeveral: boolean): readonly Claim[] {
     return isForSeveral ? [messagesClaim] : [];

@@ -16,11 +16,11 @@ const positionHeldBytes = 56;
 
 export class RepeatedPositions {
   readonly #countMax: number;
-  /** Ascending, starting at `#oldest`. The list is append-only, so a snapshot needs only its bounds. */
+  /** Ascending, starting at `#oldest`. A snapshot keeps the list and its bounds. */
   #positions: Position[] = [];
   #oldest = 0;
   #forgotten: Position = start;
-  /** A snapshot may be reading the list, so it must be copied before an insertion. */
+  /** A snapshot may be reading the list, so it must be copied before any change but an append. */
   #isShared = false;
 
   /** Keeps the newest `countMax` positions, even after their idempotency keys have been evicted. */
@@ -51,6 +51,12 @@ export class RepeatedPositions {
     if (!isLate) return void this.#positions.push(position);
     if (this.#isShared) [this.#positions, this.#isShared] = [[...this.#positions], false];
     this.#positions.splice(this.#firstFrom(position), 0, position);
+  }
+
+  remove(position: Position): void {
+    if (!this.has(position)) return;
+    if (this.#isShared) [this.#positions, this.#isShared] = [[...this.#positions], false];
+    this.#positions.splice(this.#firstFrom(position), 1);
   }
 
   has(position: Position): boolean {

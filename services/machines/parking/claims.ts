@@ -111,6 +111,8 @@ function count(holders: Holders<unknown>, { writes, adds = Infinity, rule }: Cla
   else holders.irregular += sign;
 }
 
+export const nobody: ReadonlySet<never> = new Set();
+
 /** The claims of the commands that are parked. They must be added in the order of their positions. */
 export class ClaimTable<T> {
   readonly #single = new Map<string, Holders<T>>();
@@ -155,7 +157,8 @@ export class ClaimTable<T> {
   }
 
   /** The owners that these claims must wait for. Some transitive dependencies are omitted. */
-  conflicts(claims: readonly Claim[]): Set<T> {
+  conflicts(claims: readonly Claim[]): ReadonlySet<T> {
+    if (!claims.some(this.touches)) return nobody;
     const found = new Set<T>();
     for (const claim of claims) {
       for (const { held: list, writers } of this.#holdersOf(claim)) {
@@ -194,9 +197,9 @@ export class ClaimTable<T> {
   }
 
   /** Whether any part of the claim is read or written. */
-  touches(claim: Claim): boolean {
-    return this.#holdersOf(claim).length > 0 || this.#ranges.some((held) => overlaps(claim, held.claim));
-  }
+  readonly touches = (claim: Claim): boolean =>
+    (claim.to === null ? this.#single.has(claim.from) : this.#holdersOf(claim).length > 0) ||
+    this.#ranges.length > 0 && this.#ranges.some((held) => overlaps(claim, held.claim));
 
   #holdersOf({ from, to }: Claim): readonly Holders<T>[] {
     if (to === null) {

@@ -5,8 +5,9 @@
  * the command has an idempotency key, to tell it from a void attempt. This is part of the replicated state.
  */
 import type { GroupId } from "../../../core/ids.ts";
-import { comparePositions, type Position } from "../../../core/position.ts";
+import { comparePositions, type Position, start } from "../../../core/position.ts";
 import { multicastService } from "../command.ts";
+import { isTxnWithMessage } from "../txn_message.ts";
 import { type CommandId, nameOf, type Parked } from "./parked.ts";
 
 export interface Commit extends CommandId {
@@ -34,6 +35,8 @@ export interface Fence {
 }
 
 export class Commits {
+  /** The position of the group's last recovery. Of earlier commands, it may have forgotten any step. */
+  recoveredAt: Position = start;
   readonly #commits = new Map<string, Commit>();
   readonly #progress = new Map<number, Progress>();
   readonly #fences = new Map<GroupId, Fence>();
@@ -43,7 +46,7 @@ export class Commits {
   }
 
   get isEmpty(): boolean {
-    return this.#commits.size + this.#progress.size + this.#fences.size === 0;
+    return this.#commits.size + this.#progress.size + this.#fences.size === 0 && this.recoveredAt === start;
   }
 
   get all(): readonly Commit[] {
@@ -64,8 +67,10 @@ export class Commits {
   }
 
   /** The fence that refuses this command, if any. */
-  fenceBefore({ service, participants }: Pick<Parked, "service" | "participants">): Fence | undefined {
-    if (this.#fences.size === 0 || service !== multicastService) return undefined;
+  fenceBefore(
+    { service, participants, bytes }: Pick<Parked, "service" | "participants" | "bytes">,
+  ): Fence | undefined {
+    if (this.#fences.size === 0 || service !== multicastService && !isTxnWithMessage(bytes)) return undefined;
     return participants.map((group) => this.#fences.get(group)).find((fence) => fence?.isClosed);
   }
 

@@ -9,11 +9,25 @@ import type { CommandId, GroupVote, Parked, Taken } from "./parked.ts";
 export interface ParkingEvents {
   /** This group has voted on a command that is this node's own, or delegated. */
   onCommitVote(command: MultiGroupId & Pick<Parked, "request" | "isDelegated">, vote: GroupVote): void;
+  /** This group has logged a step of such a command: it is prepared, or has an outcome. */
+  onStep(command: Parked, group: GroupId): void;
   /** The vote, decision or state of a command with participants has changed. */
   changed(command: Parked): void;
   /** A command has been parked behind earlier ones. */
   onConflict(command: Parked): void;
+  /**
+   * A call or a subscriber at this node waits until the command is executed. It may be reported more than once, and may have
+   * no participants itself.
+   */
+  onAwaited?(command: Parked): void;
 }
+
+export const noEvents: ParkingEvents = {
+  onCommitVote: () => {},
+  onStep: () => {},
+  changed: () => {},
+  onConflict: () => {},
+};
 
 export type MultiGroupId = CommandId & Pick<Parked, "name" | "service" | "participants">;
 

@@ -5,9 +5,10 @@ import type { CarillonError } from "../../../core/errors.ts";
 import type { GroupId, Micros, Origin } from "../../../core/ids.ts";
 import { formatPosition, type Position } from "../../../core/position.ts";
 import type { Reader } from "../../memory/bytes.ts";
-import { headerBytes, type Keyed, keyedBit, kvService, readKey, requestOf } from "../command.ts";
-import type { Claim } from "./claims.ts";
+import { headerBytes, type Keyed, keyedBit, kvService, preparesBit, readKey, requestOf } from "../command.ts";
+import { type Claim, nobody } from "./claims.ts";
 import type { Memo, Reply } from "../machine.ts";
+import { type Action, opened, type Stage } from "./stage.ts";
 
 /** Two commands may have the same position in different groups, if at least one of them is aborted. */
 export interface CommandId {
@@ -20,8 +21,8 @@ export function nameOf({ position, origin }: CommandId): string {
 }
 
 /**
- * `superseded`: the proposer has retried, which it does only after some group has missed this attempt. `void`: aborted
- * without the vote of some group.
+ * `superseded`: the proposer has retried, which it does only once this attempt is void. `void`: it has ended without
+ * an effect, and its votes are no result.
  */
 export const outcomes = [null, "commit", "abort", "superseded", "void"] as const;
 export type Outcome = typeof outcomes[number];
@@ -38,19 +39,23 @@ export interface Taken extends CommandId {
   readonly isDelegated: boolean;
   /** The decision in this group's log, for a command with participants. */
   outcome: Outcome;
+  /** Absent if the log has no step of it. */
+  readonly stage?: Stage | undefined;
 }
 
 export interface Parked extends Taken, Memo {
-  bytes: Uint8Array;
   readonly name: string;
   readonly service: number;
   readonly request: number;
+  /** False for a read lock, a command of one group, and one that is proposed before an upgrade is finished. */
+  readonly prepares: boolean;
+  stage: Stage;
   readonly keyed: Keyed | null;
   readonly bodyAt: number;
   claims: readonly Claim[];
-  /** Earlier commands that conflict with it. It is at the head when none is left. */
-  readonly waitsFor: Set<Parked>;
-  readonly holdsBack: Set<Parked>;
+  /** Earlier commands that conflict with it. It is at the head when none is left. See `link`. */
+  waitsFor: ReadonlySet<Parked>;
+  holdsBack: ReadonlySet<Parked>;
   /** Called when it has been executed or aborted, before any later command; when it is blocked; and after a restore. */
   readonly waiters: Set<(why: "left" | "blocked" | "replaced") => void>;
 
@@ -64,9 +69,13 @@ export interface Parked extends Taken, Memo {
   isInDoubt: boolean;
   /** The later commands whose vote depends on this one. */
   doubters: Set<Parked> | null;
-  /** What this node has told the other groups: see commit/exchange.ts. */
-  announced: "nothing" | "vote" | "all";
-  /** Whether all groups vote yes. This is known once the command is ready, before the decision is logged. */
+  /** The rank of the status that this node has told the other groups: see commit/exchange.ts. */
+  announced: number;
+  /** All its groups have voted, and all predecessors that they name are ready. */
+  isReady: boolean;
+  /** What the group has to do next. */
+  action: Action | null;
+  /** Whether all groups vote yes, once no other outcome is possible. This is known before the decision is logged. */
   decision: boolean | null;
   /** With a decision to abort: some group has not voted. */
   isVoid: boolean;
@@ -85,7 +94,7 @@ export function readParked(taken: Omit<Taken, "outcome">, outcome: Outcome, read
   const hasKey = bytes[0]! >= keyedBit;
   const keyed = hasKey ? readKey(reader) : null;
   if (hasKey && keyed === null) return null;
-  const [service, bodyAt] = [bytes[0]! % keyedBit, reader.at];
+  const [service, bodyAt, request] = [bytes[0]! % keyedBit, reader.at, requestOf(bytes, 0)];
   return {
     position,
     origin,
@@ -96,25 +105,44 @@ export function readParked(taken: Omit<Taken, "outcome">, outcome: Outcome, read
     outcome,
     name: nameOf(taken),
     service,
-    request: requestOf(bytes, 0),
+    request: request % preparesBit,
+    prepares: request >= preparesBit,
+    stage: taken.stage ?? opened,
     keyed,
     bodyAt,
     claims: [],
     parsed: null,
-    waitsFor: new Set(),
-    holdsBack: new Set(),
+    waitsFor: nobody,
+    holdsBack: nobody,
     waiters: new Set(),
     vote: null,
     certainVote: null,
     isInDoubt: false,
     doubters: null,
-    announced: "nothing",
+    announced: 0,
+    isReady: false,
+    action: null,
     decision: null,
     isVoid: false,
     isSpeculated: false,
     blockedBy: null,
     isCongested: false,
   };
+}
+
+/** Most commands conflict with none, so their sets are made only here. */
+export function link(earlier: Parked, later: Parked): void {
+  later.waitsFor = own(later.waitsFor).add(earlier);
+  earlier.holdsBack = own(earlier.holdsBack).add(later);
+}
+
+export function unlink(earlier: Parked, later: Parked): void {
+  own(later.waitsFor).delete(earlier);
+  own(earlier.holdsBack).delete(later);
+}
+
+function own(set: ReadonlySet<Parked>): Set<Parked> {
+  return set === nobody ? new Set() : set as Set<Parked>;
 }
 
 /** The estimated memory of a parked command. Its claims, its vote and the history have copies of its keys. */
@@ -137,8 +165,11 @@ export function isReadLock({ service, participants, claims }: Parked): boolean {
  * read nothing, and at the head it has no predecessors here. A deleted log counts too, since that refusal hides a move.
  */
 export function isMisrouted({ waitsFor, vote }: Parked): boolean {
-  return waitsFor.size === 0 && vote?.isYes === false && "kind" in vote.result &&
-    (vote.result.kind === "moved" || vote.result.kind === "gone");
+  return waitsFor.size === 0 && vote?.isYes === false && isElsewhere(vote.result);
+}
+
+export function isElsewhere(result: object): boolean {
+  return "kind" in result && (result.kind === "moved" || result.kind === "gone");
 }
 
 /** A waiter that is told `blocked` stays until it removes itself. Waiters serve requests, whose errors must not stop the node. */

@@ -7,41 +7,42 @@
  */
 import { assert } from "../../../core/assert.ts";
 import type { CarillonError } from "../../../core/errors.ts";
-import type { GroupId, Origin } from "../../../core/ids.ts";
+import type { GroupId } from "../../../core/ids.ts";
 import { mark } from "../../../core/mark.ts";
 import { before, comparePositions, type Position, start } from "../../../core/position.ts";
 import { Reader } from "../../memory/bytes.ts";
-import { Hash } from "../../memory/hash.ts";
-import { kvService } from "../command.ts";
+import { headerBytes, keyedBit, kvService, readKey } from "../command.ts";
 import { badRequest, type Machine, type Memo } from "../machine.ts";
 import type { Loader } from "../restore.ts";
 import { replay } from "../idempotency/tables.ts";
-import { plainKey } from "../idempotency/tenant.ts";
-import { Chunker, type Items } from "../snapshot.ts";
+import type { Items } from "../snapshot.ts";
 import { CertainVotes } from "./certain_votes.ts";
-import { type Claim, ClaimTable } from "./claims.ts";
+import { type Claim, ClaimTable, nobody } from "./claims.ts";
 import { readResolve } from "./command.ts";
 import { Commits } from "./commits.ts";
-import { fenced, KeyInUse, lostVote, tooMany } from "./errors.ts";
+import { fenced, KeyInUse, tooMany } from "./errors.ts";
+import { Execution } from "./execution.ts";
+import { Holders } from "./holders.ts";
 import type { MultiGroupId, ParkingEvents, ParkingHost, ParkingLimits } from "./host.ts";
+import { noEvents } from "./host.ts";
 import { LateWrites } from "./late_writes.ts";
 import { Speculation, willCommit } from "./speculation.ts";
 import {
-  type CertainVote,
-  type CommitVote,
-  type Draft,
+  type CommandId,
   heldBytesOf,
   isReadLock,
+  link,
   nameOf,
   type Outcome,
   type Parked,
-  type PendingWrites,
   readParked,
   type Taken,
+  unlink,
   wake,
 } from "./parked.ts";
 import { repeatedVote } from "./repeated_vote.ts";
-import { parkingItems, parkingLoader } from "./snapshot.ts";
+import { digestOf, parkingItems, parkingLoader } from "./snapshot.ts";
+import { advanced } from "./stage.ts";
 import { bypass, mayBeWithdrawn, noWithdrawals, Strays, type Withdrawals } from "./withdrawal.ts";
 
 export type { MultiGroupId, ParkingEvents, ParkingLimits };
@@ -52,13 +53,13 @@ const readLocksKept = 4_096;
 const resolved = { kind: "resolved" } as const;
 
 export class Parking implements Machine {
-  events: ParkingEvents = { onCommitVote: () => {}, changed: () => {}, onConflict: () => {} };
+  events: ParkingEvents = noEvents;
   withdrawals: Withdrawals = noWithdrawals;
   commits: Commits = new Commits();
   lateWrites: LateWrites = new LateWrites(start);
   readonly certainVotes: CertainVotes = new CertainVotes({
     claims: () => this.#claims,
-    evaluate: (parked, pending) => this.#certainVote(parked, pending),
+    evaluate: (parked, pending) => this.#execution.certainVote(parked, pending),
     changed: (parked) => this.events.changed(parked),
   });
   readonly strays: Strays = new Strays(() => this.#host.machines, () => this.#claims);
@@ -66,13 +67,15 @@ export class Parking implements Machine {
   now: Position = start;
   heldBytes = 0;
   readonly #host: ParkingHost;
+  readonly #execution: Execution;
+  /** Those that are blocked or congested. Not replicated. */
+  readonly #stalled = new Set<Parked>();
   /** By name, in the order of positions. */
   readonly #parked = new Map<string, Parked>();
+  /** One for each major of a position, which is cheaper to look up than a name. Few commands share one. */
+  readonly #byMajor = new Map<number, Parked>();
   #claims = new ClaimTable<Parked>();
-  /** By idempotency key. Only shared commands can follow one with the same key. */
-  readonly #byKey = new Map<string, readonly Parked[]>();
-  /** Commands with participants, by origin and request. */
-  readonly #byRequest = new Map<Origin, Map<number, Parked>>();
+  #holders = new Holders();
   /**
    * The load of commands at the head, and of those behind others. Each has its own limits, so that blocked keys
    * cannot crowd out the rest.
@@ -82,16 +85,22 @@ export class Parking implements Machine {
   readonly #readLocks = new Set<string>();
   readonly #reader = new Reader();
   readonly #speculation = new Speculation({
-    evaluate: (parked, draft) => this.#evaluate(parked, draft, this.#wantsVote(parked)),
+    evaluate: (parked, draft) => this.#execution.evaluate(parked, draft, this.#wantsVote(parked)),
     voted: (parked) => this.#voted(parked),
   });
 
   constructor(host: ParkingHost) {
     this.#host = host;
+    this.#execution = new Execution(host, () => this.commits);
   }
 
   get isEmpty(): boolean {
     return this.#parked.size === 0;
+  }
+
+  /** Whether any parked command is blocked or congested. Only then can one cause the refusal of a request. */
+  get hasStalls(): boolean {
+    return this.#stalled.size > 0;
   }
 
   /** In the order of positions. */
@@ -103,13 +112,19 @@ export class Parking implements Machine {
     return this.#parked.get(name);
   }
 
+  findById(id: CommandId): Parked | undefined {
+    const parked = this.#byMajor.get(id.position.major);
+    const isIt = parked?.origin === id.origin && comparePositions(parked.position, id.position) === 0;
+    return isIt ? parked : this.#parked.get(nameOf(id));
+  }
+
   /** Whether this group holds the read lock, or has held it until all groups had voted. */
   hasHeld(name: string): boolean {
     return this.#parked.has(name) || this.#readLocks.has(name);
   }
 
   holderOf(idempotencyKey: string): Parked | undefined {
-    return this.#byKey.get(plainKey(idempotencyKey))?.[0];
+    return this.#holders.ofKey(idempotencyKey);
   }
 
   conflicts(claims: readonly Claim[]): ReadonlySet<Parked> {
@@ -122,7 +137,7 @@ export class Parking implements Machine {
 
   /** The earliest parked command that writes part of the claim. */
   firstWriter(claim: Claim): Parked | undefined {
-    if (this.#parked.size === 0) return undefined;
+    if (!this.touches(claim)) return undefined;
     let first: Parked | undefined;
     for (const writer of this.#claims.writers(claim)) {
       if (first === undefined || comparePositions(writer.position, first.position) < 0) first = writer;
@@ -148,15 +163,27 @@ export class Parking implements Machine {
     isForSeveral = true,
     memo?: Memo,
   ): readonly Claim[] {
-    const reader = this.#reader.reset(bytes, bodyAt);
-    const { machines } = this.#host;
-    const claims = machines[service]?.claims?.(position, reader, isForSeveral, memo) ?? [];
-    return machines[kvService]?.revisions?.claims(position, claims) ?? claims;
+    return this.#claimsOf(service, position, this.#reader.reset(bytes, bodyAt), isForSeveral, memo);
   }
 
   /**
-   * Receives the next command of the log, whose bytes are valid only during the call. Returns false if it need not
-   * wait and the replica should apply it.
+   * Receives the next command of the log if it has no participants. True if it shares neither data nor an idempotency
+   * key with a parked one. The replica then applies it, and otherwise calls `take`.
+   */
+  passes(position: Position, bytes: Uint8Array, at: number, end: number, isShared: boolean): boolean {
+    if (this.#parked.size === 0) return true;
+    this.now = position;
+    const reader = this.#reader.reset(bytes, at + headerBytes, end);
+    if (bytes[at]! >= keyedBit) {
+      const keyed = readKey(reader);
+      if (keyed === null || this.holderOf(keyed.key) !== undefined) return false;
+    }
+    return this.conflicts(this.#claimsOf(bytes[at]! % keyedBit, position, reader, isShared)).size === 0;
+  }
+
+  /**
+   * Receives the next command of the log, and keeps its bytes. Returns false if it need not wait and the replica should
+   * apply it.
    */
   take(command: Omit<Taken, "outcome">): boolean {
     this.now = command.position;
@@ -176,7 +203,7 @@ export class Parking implements Machine {
     const hasParticipants = participants.length > 0;
     const isRepeated = keyed !== null && idempotency.find(keyed, position).length > 0;
     // A move may have brought another group's part of the result, while this group's is still parked.
-    if (keyed !== null && !isShared && this.#byKey.has(plainKey(keyed.key))) {
+    if (keyed !== null && !isShared && this.holderOf(keyed.key) !== undefined) {
       return this.#refuse(parked, new KeyInUse());
     }
     if (isRepeated) {
@@ -185,7 +212,7 @@ export class Parking implements Machine {
     }
     const refusal = keyed && idempotency.refusal(keyed, position);
     if (refusal !== null) return this.#refuse(parked, refusal);
-    const waitsFor = this.#claims.conflicts(parked.claims);
+    const waitsFor = this.conflicts(parked.claims);
     if (!hasParticipants && waitsFor.size === 0) return false;
     const load = this.#loads[Math.min(waitsFor.size, 1)]!;
     if (!isShared && (load.commands >= limits.parkedCommands || load.bytes >= limits.parkedBytes)) {
@@ -194,7 +221,6 @@ export class Parking implements Machine {
     const fence = this.commits.fenceBefore(parked);
     if (fence !== undefined) return this.#refuse(parked, fenced(fence, this.#host.home));
     MARK: mark?.("commit: a command is parked behind another", waitsFor.size > 0);
-    parked.bytes = parked.bytes.slice();
     this.#add(parked, waitsFor);
     machines[kvService]?.hold?.(position, parked.claims, false);
     this.#speculation.advance([parked]);
@@ -206,7 +232,7 @@ export class Parking implements Machine {
   /** Votes on a command whose result depends on no earlier one. */
   voteNow(parked: Parked): void {
     if (parked.vote !== null || parked.outcome === "superseded") return;
-    parked.vote = this.#evaluate(parked, null, false);
+    parked.vote = this.#execution.evaluate(parked, null, false);
     this.#voted(parked);
   }
 
@@ -224,24 +250,35 @@ export class Parking implements Machine {
     this.now = position;
     const resolve = readResolve(reader);
     if (resolve === null) return badRequest;
+    if ("recovered" in resolve) return this.#onRecovered(resolve.recovered);
     const decided: Parked[] = [];
     let isMispredicted = false;
     for (const decision of resolve.decisions) {
-      const parked = this.#parked.get(nameOf(decision));
-      if (decision.blockedBy !== undefined) {
-        if (parked !== undefined && this.#mayWithdraw(parked)) this.#withdraw(parked, decision.blockedBy);
+      const parked = this.findById(decision);
+      const { step } = decision;
+      if (step.kind === "withdraw") {
+        if (parked !== undefined && this.#mayWithdraw(parked)) this.#withdraw(parked, step.blockedBy);
         continue;
       }
       if (parked === undefined || parked.participants.length === 0 || parked.outcome !== null) continue;
-      // A contradiction is possible only after a group has lost part of its log.
-      isMispredicted ||= parked.decision === !decision.commits && !isReadLock(parked);
-      parked.outcome = decision.commits ? "commit" : decision.isVoid ? "void" : "abort";
-      MARK: mark?.("commit: a decision is logged");
-      decided.push(parked);
+      const next = advanced(parked.stage, step);
+      if (next === parked.stage) continue;
+      if (typeof next === "object") parked.stage = next;
+      else {
+        // A contradiction is possible only after a group has lost part of its log.
+        isMispredicted ||= parked.decision === (next !== "commit") && !isReadLock(parked);
+        parked.outcome = next;
+        MARK: mark?.("commit: a decision is logged");
+        decided.push(parked);
+      }
+      if (parked.prepares && this.#wantsVote(parked)) this.events.onStep(parked, this.#host.home);
       this.events.changed(parked);
     }
+    // A command that conflicts with none is executed next, and needs no draft.
     if (isMispredicted) this.#speculation.restart([...this.all]);
-    else this.#speculation.advance(decided);
+    else {this.#speculation.advance(decided.filter(({ waitsFor, holdsBack }) =>
+        waitsFor.size + holdsBack.size > 0
+      ));}
     this.#release(decided);
     if (resolve.progress.length > 0) this.commits.advance(resolve.progress);
     if (resolve.fence !== undefined) this.commits.addFence(resolve.fence);
@@ -266,9 +303,32 @@ export class Parking implements Machine {
   }
 
   digest(): string {
-    const [hash, chunker] = [new Hash(), new Chunker(this.snapshot())];
-    for (let piece; (piece = chunker.next(1 << 16)) !== null;) hash.bytes(piece);
-    return hash.digest();
+    return digestOf(this.snapshot());
+  }
+
+  /** A replica that merges a spanning group receives that group's recoveries too. */
+  #onRecovered(group: GroupId): object {
+    if (group !== this.#host.home) return resolved;
+    this.commits.recoveredAt = this.now;
+    for (const parked of this.all) {
+      if (!parked.prepares || parked.outcome !== null) continue;
+      MARK: mark?.("recovery: a group may have forgotten the steps of a command", true, group);
+      parked.stage = { ...parked.stage, phase: "lost", without: [] };
+      this.events.changed(parked);
+    }
+    return resolved;
+  }
+
+  #claimsOf(
+    service: number,
+    position: Position,
+    body: Reader,
+    isForSeveral: boolean,
+    memo?: Memo,
+  ): readonly Claim[] {
+    const { machines } = this.#host;
+    const claims = machines[service]?.claims?.(position, body, isForSeveral, memo) ?? [];
+    return machines[kvService]?.revisions?.claims(position, claims) ?? claims;
   }
 
   /** Null if the idempotency key is malformed. */
@@ -287,26 +347,18 @@ export class Parking implements Machine {
         comparePositions(earlier.position, parked.position) <= 0,
         "Cannot park a command: it would wait for a later one",
       );
-      parked.waitsFor.add(earlier);
-      earlier.holdsBack.add(parked);
+      link(earlier, parked);
       // A read lock leaves without waiting for them, and must not spread their refusals over its range.
       if (isReadLock(parked)) continue;
       if (parked.blockedBy === null) this.block(parked, earlier.blockedBy);
-      parked.isCongested ||= earlier.isCongested;
+      if (earlier.isCongested) this.congest(parked, true);
     }
     assert(!this.#parked.has(parked.name), "Cannot park a command twice");
     this.#parked.set(parked.name, parked);
+    this.#byMajor.set(parked.position.major, parked);
     this.#claims.add(parked, parked.claims);
     this.#count(parked, 1);
-    if (parked.outcome === "superseded") return;
-    if (parked.participants.length > 0) {
-      const { origin, request } = parked;
-      if (!this.#byRequest.get(origin)?.set(request, parked)) {
-        this.#byRequest.set(origin, new Map([[request, parked]]));
-      }
-    }
-    const key = parked.keyed && plainKey(parked.keyed.key);
-    if (key !== null) this.#byKey.set(key, [...this.#byKey.get(key) ?? [], parked]);
+    if (parked.outcome !== "superseded") this.#holders.add(parked);
   }
 
   #count(parked: Parked, sign: 1 | -1): void {
@@ -316,24 +368,13 @@ export class Parking implements Machine {
     this.heldBytes += sign * heldBytesOf(parked);
   }
 
-  #forgetRequest(parked: Parked): void {
-    const requests = this.#byRequest.get(parked.origin);
-    if (requests?.get(parked.request) === parked) requests.delete(parked.request);
-    if (requests?.size === 0) this.#byRequest.delete(parked.origin);
-    if (parked.keyed === null) return;
-    const key = plainKey(parked.keyed.key);
-    const others = this.#byKey.get(key)?.filter((other) => other !== parked) ?? [];
-    if (others.length > 0) this.#byKey.set(key, others);
-    else this.#byKey.delete(key);
-  }
-
-  /** A retry shows that some group missed the earlier attempt. Returns that attempt, if it is parked. */
-  #supersede({ origin, request }: Parked): Parked | null {
-    const earlier = this.#byRequest.get(origin)?.get(request);
+  /** A retry shows that the earlier attempt is void. Returns that attempt, if it is parked. */
+  #supersede(retry: Parked): Parked | null {
+    const earlier = this.#holders.ofRequest(retry);
     if (earlier === undefined || earlier.outcome === "commit") return null;
     MARK: mark?.("commit: a retry supersedes a parked attempt");
     earlier.outcome = "superseded";
-    this.#forgetRequest(earlier);
+    this.#holders.remove(earlier);
     this.events.changed(earlier);
     this.#speculation.advance([earlier]);
     return earlier;
@@ -366,23 +407,6 @@ export class Parking implements Machine {
     return isDelegated || participants.length > 0 && this.#host.isOurs(origin);
   }
 
-  #evaluate(parked: Parked, draft: Draft | null, loadsValues: boolean): CommitVote | null {
-    const { service, position, bytes, bodyAt, isShared, keyed, participants } = parked;
-    // It may still turn out to be a duplicate.
-    if (isShared && keyed !== null) return null;
-    if (draft !== null && mayBeWithdrawn(parked)) return null;
-    const reader = this.#reader.reset(bytes, bodyAt);
-    const vote = this.#host.machines[service]!.commitVote?.(position, reader, draft, loadsValues, parked) ??
-      null;
-    return vote ?? (draft === null && participants.length > 0 ? { isYes: false, result: badRequest } : null);
-  }
-
-  #certainVote(parked: Parked, pending: readonly (PendingWrites | null)[]): CertainVote | null {
-    const { service, position, bytes, bodyAt } = parked;
-    const reader = this.#reader.reset(bytes, bodyAt);
-    return this.#host.machines[service]!.certainVote?.(position, reader, pending, parked) ?? null;
-  }
-
   #voted(parked: Parked): void {
     const { position, certainVote } = parked;
     const { isYes, result, reads } = parked.vote!;
@@ -407,7 +431,7 @@ export class Parking implements Machine {
         this.#unlock(parked);
       }
       if (parked.waitsFor.size > 0 || !this.#parked.has(parked.name)) continue;
-      const act = this.#actionOf(parked);
+      const act = this.#execution.actionOf(parked);
       if (act === null) continue;
       const freed = this.#leave(parked, act);
       for (const later of freed) {
@@ -419,8 +443,7 @@ export class Parking implements Machine {
 
   #moveToHead(parked: Parked): void {
     this.#count(parked, -1);
-    for (const earlier of parked.waitsFor) earlier.holdsBack.delete(parked);
-    parked.waitsFor.clear();
+    for (const earlier of parked.waitsFor) unlink(earlier, parked);
     this.#count(parked, 1);
   }
 
@@ -431,7 +454,8 @@ export class Parking implements Machine {
   #withdraw(parked: Parked, blockedBy: readonly GroupId[]): void {
     MARK: mark?.("commit: a wide command is withdrawn");
     // A part on moved data may have voted no, and the other groups must still find that vote.
-    if (parked.participants.length > 0 && !mayBeWithdrawn(parked)) parked.outcome ??= "abort";
+    const hasVote = parked.participants.length > 0 && !mayBeWithdrawn(parked);
+    if (hasVote && !parked.prepares) parked.outcome ??= "abort";
     bypass(parked, this.all);
     this.#moveToHead(parked);
     const freed = this.#leave(parked, () => {});
@@ -448,31 +472,6 @@ export class Parking implements Machine {
     if (this.#readLocks.size > readLocksKept) this.#readLocks.delete(this.#readLocks.values().next().value!);
   }
 
-  /** What to do with a command at the head; null while it has to wait for its decision. */
-  #actionOf(parked: Parked): (() => void) | null {
-    const { participants, outcome, position, service } = parked;
-    if (participants.length === 0) {
-      return () => parked.isShared ? this.#host.run(parked) : this.#execute(parked);
-    }
-    const abort = (): void => this.#host.machines[service]!.abort?.(position);
-    if (outcome === "superseded") return abort;
-    // Waits even after its own no: the caller gets the failed checks of all groups, so they must reflect one moment.
-    if (outcome === null) return null;
-    // Never use the speculated vote, which depends on what this node has received. A yes needs no result.
-    if (outcome === "commit" && this.#certainVote(parked, parked.claims.map(() => null))?.isYes) {
-      return () => this.#commit(parked);
-    }
-    const vote = this.#evaluate(parked, null, false)!;
-    if (vote.isYes) return outcome === "commit" ? () => this.#commit(parked) : abort;
-    // A retry must not replay this refusal: the checks of the group that has not voted were never evaluated here.
-    if (outcome === "void") return abort;
-    if (outcome === "commit") this.#host.report(lostVote(position));
-    return () => {
-      abort();
-      this.#remember(parked, vote.result);
-    };
-  }
-
   /** Returns the commands that are at the head now. */
   #leave(parked: Parked, act: () => void): readonly Parked[] {
     assert(
@@ -484,24 +483,28 @@ export class Parking implements Machine {
     if (kv?.release === undefined) act();
     else kv.release(parked.position, parked.claims, act);
     this.#parked.delete(parked.name);
+    this.#byMajor.delete(parked.position.major);
+    this.#stalled.delete(parked);
     if (parked.participants.length === 0 || parked.outcome === "commit") {
       this.lateWrites.add(parked, this.now);
     }
     // Other groups must not take this one for absent: they would not keep a refusal that the caller has received.
-    if (parked.outcome === "abort" && parked.keyed !== null) this.#keepDecision(parked, true);
+    if (parked.outcome === "abort" && parked.keyed !== null) this.#execution.keepDecision(parked, true);
     this.#claims.remove(parked, parked.claims);
     this.#count(parked, -1);
-    this.#forgetRequest(parked);
+    this.#holders.remove(parked);
     this.#speculation.forget(parked);
     this.certainVotes.dismiss(parked);
     const freed: Parked[] = [];
-    for (const later of parked.holdsBack) {
+    const { holdsBack } = parked;
+    parked.holdsBack = nobody;
+    for (const later of holdsBack) {
       this.#count(later, -1);
       assert(later.waitsFor.has(parked), "Cannot release a command that did not wait for this one");
-      later.waitsFor.delete(parked);
+      unlink(parked, later);
       this.#count(later, 1);
       if (later.waitsFor.size > 0) continue;
-      later.blockedBy = null;
+      this.block(later, null);
       freed.push(later);
     }
     assert(
@@ -512,56 +515,16 @@ export class Parking implements Machine {
     if (parked.participants.length > 0) this.events.changed(parked);
     wake(parked, "left", this.#host);
     if (isMispredicted) this.#speculation.restart([...this.all]);
-    else if (parked.holdsBack.size > 0) this.#speculation.advance(parked.holdsBack);
+    else if (holdsBack.size > 0) this.#speculation.advance(holdsBack);
     return freed;
-  }
-
-  /**
-   * The idempotency key is not looked up again: it was new when the command was parked, and later votes may depend on
-   * its effect.
-   */
-  #execute(parked: Parked): void {
-    const { service, position, bytes, bodyAt, keyed, origin, request } = parked;
-    const machine = this.#host.machines[service]!;
-    const isOurs = this.#host.isOurs(origin);
-    if (keyed !== null && machine.outcomes === undefined) return;
-    const result = machine.apply(
-      position,
-      new Reader().reset(bytes, bodyAt),
-      isOurs || keyed !== null,
-      isOurs,
-    );
-    this.#host.applied();
-    if (result === null) return;
-    this.#remember(parked, result);
-    if (isOurs) this.#host.answer(request, { position, result });
-  }
-
-  #commit(parked: Parked): void {
-    const { service, position, bytes, bodyAt } = parked;
-    const result = this.#host.machines[service]!.commit!(position, new Reader().reset(bytes, bodyAt), parked);
-    this.#host.applied();
-    this.#remember(parked, result);
-    this.#keepDecision(parked, false);
-  }
-
-  #keepDecision({ position, origin, name, service, participants }: Parked, isAbort: boolean): void {
-    const others = participants.filter((group) => group !== this.#host.home);
-    this.commits.add({ position, origin, service, others, isAbort }, name);
-  }
-
-  #remember(parked: Parked, result: object): void {
-    const { keyed, position, service } = parked;
-    const outcome = keyed && (this.#host.machines[service]!.outcomes?.write(result) ?? null);
-    if (keyed === null || outcome === null) return;
-    const [{ key, fingerprint }, { idempotency }] = [keyed, this.#host];
-    if (idempotency.for(position).find(key, position, fingerprint) !== undefined) return;
-    idempotency.keep(keyed, { fingerprint, position, outcome, scope: idempotency.scopeOf(parked) });
   }
 
   #replace(taken: readonly Taken[], commits: Commits, position: Position): void {
     const before = [...this.all];
-    for (const map of [this.#parked, this.#byKey, this.#byRequest]) map.clear();
+    this.#parked.clear();
+    this.#byMajor.clear();
+    this.#stalled.clear();
+    this.#holders = new Holders();
     this.#claims = new ClaimTable();
     this.#loads = [{ commands: 0, bytes: 0 }, { commands: 0, bytes: 0 }];
     this.heldBytes = 0;
@@ -594,6 +557,17 @@ export class Parking implements Machine {
     const isNew = parked.blockedBy === null && groups !== null;
     MARK: mark?.("commit: blocked by an unreachable group", isNew, home);
     parked.blockedBy = groups;
+    this.#noteStall(parked);
     if (isNew) wake(parked, "blocked", this.#host);
+  }
+
+  congest(parked: Parked, isCongested: boolean): void {
+    parked.isCongested = isCongested;
+    this.#noteStall(parked);
+  }
+
+  #noteStall(parked: Parked): void {
+    if (parked.blockedBy !== null || parked.isCongested) this.#stalled.add(parked);
+    else this.#stalled.delete(parked);
   }
 }

@@ -7,13 +7,16 @@
  *   progress: 3 · as in command.ts
  *   abort:    4 · as a commit
  *   fence:    5 · as in command.ts
+ *   stage:    6 · as in command.ts, for the parked command before it
+ *   recovery: 7 · position 10 bytes
  */
 import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions, type Position, start } from "../../../core/position.ts";
-import { Reader, readU32, type Writer } from "../../memory/bytes.ts";
+import { positionBytes, Reader, readU32, type Writer } from "../../memory/bytes.ts";
+import { Hash } from "../../memory/hash.ts";
 import { headerBytes } from "../command.ts";
 import { corrupt, type Loader } from "../restore.ts";
-import type { Items } from "../snapshot.ts";
+import { Chunker, type Items } from "../snapshot.ts";
 import {
   fenceBytes,
   idBytes,
@@ -22,25 +25,31 @@ import {
   readGroups,
   readId,
   readProgress,
+  readStage,
+  stageBytes,
   writeFence,
   writeGroups,
   writeId,
   writeProgress,
+  writeStage,
 } from "./command.ts";
 import { Commits } from "./commits.ts";
 import { outcomes, type Taken } from "./parked.ts";
+import { opened } from "./stage.ts";
 
 type Item = readonly [size: number, write: (writer: Writer) => void];
 
 export function parkingItems(parked: Iterable<Taken>, commits: Commits): Items {
   const items: Item[] = [];
-  for (const { position, origin, isShared, isDelegated, outcome, participants, bytes } of parked) {
+  for (const one of parked) {
+    const { position, origin, isShared, isDelegated, outcome, participants, bytes, stage = opened } = one;
     items.push([5 + idBytes + 2 * participants.length + bytes.byteLength, (writer) => {
       writeId(writer.u8(1), { position, origin }).u8(isShared ? 1 : isDelegated ? 2 : 0).u8(
         outcomes.indexOf(outcome),
       );
       writeGroups(writer, participants).bytes(bytes);
     }]);
+    if (stage !== opened) items.push([1 + stageBytes(stage), (writer) => writeStage(writer.u8(6), stage)]);
   }
   for (const commit of commits.all) {
     items.push([4 + idBytes + 2 * commit.others.length, (writer) => {
@@ -53,6 +62,13 @@ export function parkingItems(parked: Iterable<Taken>, commits: Commits): Items {
   for (const fence of commits.fences) {
     items.push([1 + fenceBytes, (writer) => writeFence(writer.u8(5), fence)]);
   }
+  const { recoveredAt } = commits;
+  if (recoveredAt !== start) items.push([1 + positionBytes, (writer) => writer.u8(7).position(recoveredAt)]);
+  return sizedItems(items);
+}
+
+/** Writes each item after its size, and then a size of 0. */
+export function sizedItems(items: Item[]): Items {
   items.push([0, () => {}]);
   let at = 0;
   return {
@@ -63,6 +79,12 @@ export function parkingItems(parked: Iterable<Taken>, commits: Commits): Items {
     },
     close: () => void (at = items.length),
   };
+}
+
+export function digestOf(items: Items): string {
+  const [hash, chunker] = [new Hash(), new Chunker(items)];
+  for (let piece; (piece = chunker.next(1 << 16)) !== null;) hash.bytes(piece);
+  return hash.digest();
 }
 
 /** `position` is that of the checkpoint. */
@@ -103,6 +125,8 @@ export function parkingLoader(
         commits.add({ ...readId(reader), service: reader.u8(), others: groups(), isAbort: kind === 4 });
       } else if (kind === 3) commits.restoreProgress(readProgress(reader));
       else if (kind === 5) commits.addFence(readFence(reader));
+      else if (kind === 6 && parked.length > 0) parked.push({ ...parked.pop()!, stage: readStage(reader) });
+      else if (kind === 7) commits.recoveredAt = reader.position();
       else if (kind !== 1 || !takeParked()) reader.fail();
       if (!reader.done) throw corrupt("a parked command is invalid");
       return true;

@@ -39,6 +39,7 @@ export class Speculation {
 
   /** Called after a release: the state now contains the command's changes, if any. */
   forget(parked: Parked): void {
+    if (!parked.isSpeculated) return;
     this.#erasing.delete(parked);
     for (const [name] of parked.vote?.changes ?? []) {
       if (this.#drafts.get(name)?.owner === parked) this.#drafts.delete(name);

@@ -7,7 +7,7 @@ import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import type { Machine } from "../machine.ts";
 import { type Claim, ClaimTable, hasRange, logOf } from "./claims.ts";
-import { isReadLock, type Parked } from "./parked.ts";
+import { isReadLock, link, type Parked } from "./parked.ts";
 
 /** The node's part. Nothing that it does is replicated state. */
 export interface Withdrawals {
@@ -83,10 +83,7 @@ export function bypass(withdrawn: Parked, all: Iterable<Parked>): void {
     if (parked === withdrawn) continue;
     if (withdrawn.holdsBack.has(parked)) {
       left--;
-      for (const earlier of before.conflicts(parked.claims)) {
-        parked.waitsFor.add(earlier);
-        earlier.holdsBack.add(parked);
-      }
+      for (const earlier of before.conflicts(parked.claims)) link(earlier, parked);
     }
     before.add(parked, parked.claims);
   }

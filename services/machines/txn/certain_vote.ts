@@ -12,6 +12,8 @@ export interface Current {
   /** It passes validation now. */
   passes(operation: Operation): boolean;
   versionOf(key: string): Position | null;
+  /** A read of the key is charged the same size after any sum. */
+  isChargedAsCounter(key: string): boolean;
   /** 0 without an entry; null if the replicas do not know the number. */
   numberOf(operation: Operation & { readonly kind: "number" }): number | null;
 }
@@ -34,6 +36,7 @@ export function passesAfter(
     case "append":
     case "enqueue":
     case "cancel":
+    case "multicast":
       return true;
     case "done":
       // An earlier take cannot end a lease that outlasts this command. Dead-lettering also accepts one that has expired.
@@ -60,7 +63,8 @@ export function passesAfter(
     }
     case "get":
       // The size of the value counts towards the read limit.
-      return earlier.some(({ kind, key }) => key === operation.key && writingKinds.includes(kind)) || null;
+      return earlier.some(({ kind, key }) => key === operation.key && writingKinds.includes(kind)) ||
+        change < Infinity && current.isChargedAsCounter(operation.key) || null;
     default:
       return null;
   }

@@ -37,19 +37,22 @@
  *   add with bounds 24: from (length u16 · text) · to (length u16 · text)
  *
  * Kinds 25 to 27 are the operations on jobs: see job_command.ts. Kind 28 is a dead letter, with the fields of 5.
+ * Kind 29 is a message: see ../txn_message.ts.
  *
  * A part ends with the byte 1 if another group's part has a range: see parking/withdrawal.ts.
  */
 import type { GroupId, Micros } from "../../../core/ids.ts";
 import { formatPosition, type Position } from "../../../core/position.ts";
-import { positionBytes, type Reader, Writer } from "../../memory/bytes.ts";
+import { positionBytes, Reader, Writer } from "../../memory/bytes.ts";
 import { type Content, readType, typeBytes, writeType } from "../../memory/content.ts";
 import { headerBytes } from "../command.ts";
 import type { KeyRange } from "../keys.ts";
 import { boundsBytes, readBounds, writeBounds } from "../kv/command.ts";
+import { viewMessage } from "../multicast/command.ts";
 import { actionBytes, type EtcdAction, readAction, writeAction } from "./etcd_action.ts";
 import { jobBytes, jobCodes, type JobOperation, readJob, writeJob } from "./job_command.ts";
 import { isOnJob } from "./kinds.ts";
+import { messageCode, messageElsewhereCode } from "../txn_message.ts";
 import { headBytes, type KnownHead, readHead, type RuleName, ruleNames, writeHead } from "./updates.ts";
 
 /** A number that the proposer read from an entry, with its version. */
@@ -120,6 +123,8 @@ export type Operation =
     /** `isLetter`: it ends a failed job, so a delegate allows it on a full node too. */
     | { readonly kind: "append"; readonly content: Content; readonly isLetter?: true }
     | JobOperation
+    /** `message`: the body of a message command. */
+    | { readonly kind: "multicast"; readonly message: Uint8Array }
     /** With `bytesMax`, the transaction is refused if all its reads together exceed that. */
     | { readonly kind: "get"; readonly bytesMax?: number }
     | {
@@ -165,13 +170,18 @@ export function groupsOf(operations: readonly Operation[]): GroupId[] {
   return groups.length > 1 ? groups.sort((a, b) => a - b) : groups;
 }
 
-export function encodeTxn(operations: readonly Operation[], hasRangeElsewhere = false): Uint8Array {
+export function encodeTxn(
+  operations: readonly Operation[],
+  hasRangeElsewhere = false,
+  hasMessageElsewhere = false,
+): Uint8Array {
   const writer = new Writer(
-    headerBytes + (hasRangeElsewhere ? 3 : 2) +
+    headerBytes + (hasRangeElsewhere ? 3 : 2) + (hasMessageElsewhere ? 1 : 0) +
       operations.reduce((sum, one) => sum + sizeOf(one) + extensionBytes(one), 0),
   );
   writer.at = headerBytes;
   writer.u16(operations.length);
+  if (hasMessageElsewhere) writer.u8(messageElsewhereCode);
   for (const operation of operations) {
     write(writer, operation);
     if ("part" in operation) writer.u16(operation.part!.index).u16(operation.part!.count);
@@ -207,6 +217,8 @@ function sizeOf(operation: Operation): number {
       return head + actionBytes(operation.action) + knownBytes(operation.known);
     case "append":
       return head + contentBytes(operation.content);
+    case "multicast":
+      return head + 4 + operation.message.byteLength;
     case "number":
       return head + 10 + (operation.known === null ? 0 : positionBytes + 8);
     case "list":
@@ -238,6 +250,10 @@ function write(writer: Writer, operation: Operation): void {
     );
   }
   const { kind } = operation;
+  if (kind === "multicast") {
+    writer.u8(messageCode).u16(number).u16(group).u16(key.length).binary(key);
+    return void writer.u32(operation.message.byteLength).bytes(operation.message);
+  }
   const index = extensionBytes(operation) === 0 ? kinds.indexOf(kind) : kinds.lastIndexOf(kind);
   const code = "isLetter" in operation
     ? letterCode
@@ -323,15 +339,18 @@ export function readNumber(reader: Reader): number {
 export function readTxn(reader: Reader, position?: Position): Operations | null {
   const count = reader.u16();
   const operations: Operation[] = [];
+  if (reader.left > 0 && reader.bytes[reader.at] === messageElsewhereCode) reader.skip(1);
   for (let i = 0; i < count && reader.ok; i++) {
     const code = reader.u8();
     if (code >= jobCodes.done) {
       const head = { number: reader.u16(), group: reader.u16(), key: reader.binary(reader.u16()) };
-      const job = code === letterCode
+      const rest = code === messageCode
+        ? readMessage(reader)
+        : code === letterCode
         ? { kind: "append", content: readContent(reader), isLetter: true } as const
         : readJob(reader, code);
-      if (job === null) return null;
-      operations.push({ ...head, ...job });
+      if (rest === null) return null;
+      operations.push({ ...head, ...rest });
       continue;
     }
     const operation = read(
@@ -409,6 +428,11 @@ function read(reader: Reader, kind: typeof kinds[number] | undefined): Operation
       return { kind, number, group, key };
   }
   return null;
+}
+
+function readMessage(reader: Reader): { readonly kind: "multicast"; readonly message: Uint8Array } | null {
+  const message = reader.slice(reader.u32());
+  return viewMessage(new Reader().reset(message)) && { kind: "multicast", message };
 }
 
 function readContent(reader: Reader): Content {

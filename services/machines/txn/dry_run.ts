@@ -17,6 +17,7 @@ import {
   keysOf,
   leaseKeepingClaim,
   logUpdateClaim,
+  messagesClaim,
   rangeClaim,
 } from "../parking/claims.ts";
 import type { CommitVote, Draft, Drafted } from "../parking/parked.ts";
@@ -46,6 +47,7 @@ export function claimsOf(operations: readonly Operation[]): readonly Claim[] {
   return operations.map((operation) => {
     const { kind, key } = operation;
     if (kind === "done") return { ...logUpdateClaim(key), settles: [operation.offset] };
+    if (kind === "multicast") return messagesClaim;
     if (isOnLog(operation)) return leaseKeepingClaim(key);
     if (kind === "number") {
       return { from: keyClaim(key).from, to: null, writes: true, adds: Math.abs(operation.value) };
@@ -149,6 +151,9 @@ export function dryRun(
         done.push(countedDone(operation, { value, deadline }));
         break;
       }
+      case "multicast":
+        done.push({ kind, number });
+        break;
       case "done":
         changes.set(draftNameOf(operation), { version: null });
         done.push(settled);

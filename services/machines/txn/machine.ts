@@ -9,9 +9,11 @@ import { counterKey } from "../kv/etcd_layout.ts";
 import type { KvMachine, KvPage } from "../kv/machine.ts";
 import type { Stored } from "../kv/outcome.ts";
 import type { LogMachine } from "../log/machine.ts";
-import { binaryBytes, binaryString, type Reader } from "../../memory/bytes.ts";
+import { binaryBytes, type Reader } from "../../memory/bytes.ts";
 import type { Content } from "../../memory/content.ts";
 import { Hash } from "../../memory/hash.ts";
+import { textBinary } from "../../memory/text.ts";
+import type { MulticastMachine } from "../multicast/machine.ts";
 import { RepeatedPositions } from "../multicast/repeats.ts";
 import type { Claim } from "../parking/claims.ts";
 import type { CertainVote, CommitVote, Draft, PendingWrites } from "../parking/parked.ts";
@@ -19,7 +21,7 @@ import { type BadRequest, badRequest, type Machine, type Memo, type Outcomes } f
 import type { QueueMachine } from "../queue/machine.ts";
 import type { Loader } from "../restore.ts";
 import type { Items } from "../snapshot.ts";
-import { type Operation, type RangePart, readTxn } from "./command.ts";
+import { type Operation, type Operations, type RangePart, readTxn } from "./command.ts";
 import { type Current, passesAfter } from "./certain_vote.ts";
 import { asHead, asNumber, type Computed, Counters, numberContent, readTrimCounters } from "./counters.ts";
 import { EtcdOperations } from "./etcd.ts";
@@ -27,7 +29,7 @@ import { endJob, holdsJob, readsWaitingJobs, settled } from "./jobs.ts";
 import { isOnLog } from "./kinds.ts";
 import { combine, combineRounding } from "./numbers.ts";
 import { coversRange, failedRange, isOutOfBounds, movedKey } from "./ranges.ts";
-import { isRead, ReadBudget, readLimitOf } from "./reads.ts";
+import { counterBytesMax, isRead, ReadBudget, readLimitOf } from "./reads.ts";
 import { claimsOf, type Counted, countedDone, draftedIn, dryRun, handled } from "./dry_run.ts";
 import { TxnItems, TxnLoader } from "./snapshot.ts";
 import { headOf, type KnownHead, rules } from "./updates.ts";
@@ -39,6 +41,7 @@ export type Done =
   & (
     | { readonly kind: "put" }
     | { readonly kind: "settled" }
+    | { readonly kind: "multicast" }
     | { readonly kind: "delete"; readonly existed: boolean }
     | { readonly kind: "erase"; readonly deleted: number; readonly part?: RangePart }
     | { readonly kind: "number"; readonly value: number; readonly deadline?: Micros }
@@ -66,6 +69,12 @@ interface Part {
   readonly isValid: boolean;
 }
 
+interface Claimed {
+  readonly position: Position;
+  readonly bytes: Uint8Array;
+  readonly operations: Operations | null;
+}
+
 /** A larger command is parsed again each time, because its parsed values would double the memory of parked commands. */
 const memoBytesMax = 2 << 10;
 
@@ -79,12 +88,15 @@ export class TxnMachine implements Machine {
   /** Null if the logs of the group are in another replica. */
   readonly #logs: LogMachine | null;
   readonly #queues: QueueMachine | null;
+  readonly #messages: MulticastMachine | undefined;
   readonly #decider: TxnDecider;
   /** Multi-group transactions that had no effect. */
   readonly refused: RepeatedPositions;
   readonly #readBytesMax: number;
   #counters = new Counters();
   #isBlank = true;
+  /** While anything is parked, a command's claims are computed right before it is applied. It is still parsed only once. */
+  #claimed: Claimed | null = null;
 
   constructor(options: {
     readonly home: GroupId;
@@ -92,6 +104,7 @@ export class TxnMachine implements Machine {
     readonly logs: LogMachine | null;
     /** Those of `logs`. */
     readonly queues?: QueueMachine | null;
+    readonly messages?: MulticastMachine;
     readonly decider: TxnDecider;
     readonly refusedMax: number;
     /** For transactions that have no limit of their own. It changes no state, so nodes may differ in it. */
@@ -102,6 +115,7 @@ export class TxnMachine implements Machine {
     this.etcd = new EtcdOperations(options.kv, () => this.#counters);
     this.#logs = options.logs;
     this.#queues = options.queues ?? null;
+    this.#messages = options.messages;
     this.#decider = options.decider;
     this.#readBytesMax = options.readBytesMax;
     this.refused = new RepeatedPositions(options.refusedMax);
@@ -117,7 +131,10 @@ export class TxnMachine implements Machine {
       this.#counters.trim(kept, this.kv.isHeld);
       return { kind: "done", done: [] };
     }
-    const operations = readTxn(reader, position);
+    const claimed = this.#claimed;
+    this.#claimed = null;
+    const isParsed = claimed?.position === position && claimed.bytes === reader.bytes;
+    const operations = isParsed ? claimed.operations : readTxn(reader, position);
     if (operations === null) return badRequest;
     this.#isBlank = false;
     const decision = this.#decider.of(position, operations, this.#home);
@@ -165,7 +182,7 @@ export class TxnMachine implements Machine {
     const rejection = this.validate(position, own, draft);
     if (rejection !== null) return { isYes: false, result: rejection };
     const budget = new ReadBudget(bytesMax ?? this.#readBytesMax);
-    const fits = budget.spend(this.kv, own);
+    const fits = budget.spend(this.kv, own, memo?.prepares);
     if (!fits && bytesMax !== null) return { isYes: false, result: { kind: "too-large" } };
     const { done, changes, erased } = dryRun(position, own, claims, {
       kv: this.kv,
@@ -190,11 +207,17 @@ export class TxnMachine implements Machine {
     const { own, bytesMax } = this.#part(position, reader, memo);
     const rejection = this.validate(position, own);
     if (own.length === 0) return null;
+    if (bytesMax === null && rejection === null && pending.every((one) => one === null)) {
+      return { isYes: true };
+    }
     const rejectionOf = (operation: Operation) => rejection && this.validate(position, [operation])?.kind;
     const current: Current = {
       isElsewhere: (operation) => rejectionOf(operation) === "moved" || rejectionOf(operation) === "gone",
       passes: (operation) => !rejectionOf(operation),
       versionOf: (key) => this.kv.versionOf(key),
+      isChargedAsCounter: (key) =>
+        memo?.prepares === true &&
+        (this.kv.sizes({ from: key, to: `${key}\0` }, 1)[0]?.[1] ?? 0) <= counterBytesMax,
       numberOf: (operation) => {
         const version = this.kv.versionOf(operation.key);
         return version === null ? 0 : this.#numberAt(version, operation);
@@ -209,7 +232,7 @@ export class TxnMachine implements Machine {
     if (passes.includes(null)) return null;
     if (bytesMax === null) return { isYes: true };
     const budget = new ReadBudget(bytesMax);
-    return budget.spend(this.kv, own)
+    return budget.spend(this.kv, own, memo?.prepares)
       ? { isYes: true, reads: { ...budget.spent, bytesMax } }
       : { isYes: false };
   }
@@ -223,6 +246,7 @@ export class TxnMachine implements Machine {
     if (memo?.parsed) return memo.parsed as Part;
     const isSmall = reader.left <= memoBytesMax;
     const operations = readTxn(reader, position);
+    if (memo === undefined) this.#claimed = { position, bytes: reader.bytes, operations };
     const own = operations?.filter(({ group }) => group === this.#home) ?? [];
     const claims = claimsOf(own);
     const part = {
@@ -380,6 +404,9 @@ export class TxnMachine implements Machine {
         );
         return { kind: "delete", number, existed };
       }
+      case "multicast":
+        this.#messages!.send(position, operation.message);
+        return { kind, number };
       case "done":
         endJob(this.#queues!, position, operation);
         return settled;
@@ -453,8 +480,7 @@ const txnOutcomes: Outcomes = {
   write(result) {
     const { kind } = result as TxnResult;
     if (kind !== "done" && kind !== "refused") return null;
-    const text = new TextEncoder().encode(JSON.stringify(result));
-    return binaryString(text);
+    return textBinary(JSON.stringify(result));
   },
   read(reader: Reader): TxnResult {
     const text = new TextDecoder().decode(binaryBytes(reader.binary(reader.left)));

@@ -5,7 +5,7 @@ import { counterKey } from "../kv/etcd_layout.ts";
 import { RangeSet } from "../sorted_ranges.ts";
 import type { KvMachine } from "../kv/machine.ts";
 import type { Operation } from "./command.ts";
-import { isOnLog } from "./kinds.ts";
+import { isMessage, isOnLog } from "./kinds.ts";
 import type { Failed } from "./decision.ts";
 
 /** The length of a formatted position. */
@@ -24,7 +24,7 @@ export function isOutOfBounds(operation: Operation): boolean {
 /** The first of an operation's keys that has moved to another group; null if none has. */
 export function movedKey({ moves }: KvMachine, operation: Operation): string | null {
   const { key } = operation;
-  if (isOnLog(operation) || moves.isEmpty) return null;
+  if (isOnLog(operation) || isMessage(operation) || moves.isEmpty) return null;
   if ("suffix" in operation) return moves.leftOf(operation.bounds ?? addedRange(key));
   if ("to" in operation) return moves.leftOf({ from: key, to: operation.to });
   return moves.hasLeft(key) ? key : null;

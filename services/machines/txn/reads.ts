@@ -13,6 +13,12 @@ const numberBytes = 25;
 /** The size charged for the result of an update, besides its operand: the longest content type. */
 const updateBytes = 257;
 
+/**
+ * The least size charged for a `get` of a command that its groups prepare, even of an absent key. No number is longer, so the
+ * vote on a read of a counter does not depend on earlier sums.
+ */
+export const counterBytesMax = 32;
+
 /** The limit in bytes by which the replicas refuse this transaction; null if it has none. */
 export function readLimitOf(operations: readonly Operation[]): number | null {
   for (const operation of operations) if ("bytesMax" in operation) return operation.bytesMax ?? null;
@@ -39,7 +45,7 @@ export class ReadBudget {
   }
 
   /** Subtracts what these operations of one group read. False as soon as that is too much. */
-  spend(kv: KvMachine, operations: readonly Operation[]): boolean {
+  spend(kv: KvMachine, operations: readonly Operation[], prepares: boolean = false): boolean {
     if (!operations.some(isRead)) return true;
     // Reads see the earlier writes of their transaction. By key: the bytes of the value, or null if it is deleted.
     const written = new Map<string, number | null>();
@@ -55,7 +61,9 @@ export class ReadBudget {
         const own = [...written].filter(([one]) => one >= key && (to === null || one < to));
         const stored = kv.sizes({ from: key, to }, limit + own.length).filter(([one]) => !written.has(one));
         const all = own.length === 0 ? stored : [...stored, ...own].sort(([a], [b]) => a < b ? -1 : 1);
-        for (const [one, bytes] of all.filter(([, bytes]) => bytes !== null).slice(0, limit)) {
+        const found = all.filter(([, bytes]) => bytes !== null).slice(0, limit);
+        if (kind === "get" && prepares) found[0] = [key, Math.max(found[0]?.[1] ?? 0, counterBytesMax)];
+        for (const [one, bytes] of found) {
           this.#bytes -= one.length + bytes!;
           this.#entries--;
         }

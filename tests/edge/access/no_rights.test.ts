@@ -189,7 +189,11 @@ test("every step of a transaction refuses a caller without rights", async () => 
     const txn = serviceOf("powerless").txn();
     const second = name === "check" ? null : /^(put|add|checkValue|append|cancel)$/.test(name) ? "x" : 1;
     const rest = name === "update" ? ["u64", { type: "", bytes: new Uint8Array(9) }] : [second];
-    const given = name.endsWith("Range") ? [{ prefix: "audit/" }, "0".repeat(20)] : ["audit", ...rest];
+    const given = name.endsWith("Range")
+      ? [{ prefix: "audit/" }, "0".repeat(20)]
+      : name === "multicast"
+      ? [["main"], "x"]
+      : ["audit", ...rest];
     Reflect.get(txn, name).apply(
       txn,
       name === "done" ? [{ log: "audit", consumer: "c", id: "0-1-1" }] : given,

@@ -115,6 +115,13 @@ const rows: [name: string, call: (service: Service) => unknown, ...needs: string
     "append log l",
     "append log m",
   ],
+  [
+    "commit multicast",
+    (s) => s.txn().put("k", "v").multicast(["main", "other"], "v").commit(),
+    "write k",
+    "send group main",
+    "send group other",
+  ],
   ["commit min", (s) => s.txn().min("j", 1).max("k", 1).commit(), "write j", "write k"],
   [
     "commit append",

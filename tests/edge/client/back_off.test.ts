@@ -61,8 +61,22 @@ test("retries have a budget, which successes refill", () => {
   const retries = (): number =>
     Array.from({ length: 5_000 }).filter(() => throttle.refused(0, performance.now())).length;
   expect(retries()).toBe(1_024);
-  for (let call = 0; call < 105; call++) throttle.succeeded(0, false);
+  for (let call = 0; call < 42; call++) throttle.succeeded(0, false);
   expect(retries()).toBe(10);
+});
+
+test("a call that each node refuses once takes one retry from the budget", async () => {
+  const refusals = new Map<string, number>();
+  const urls = ["http://a", "http://b", "http://c"];
+  await using client = connect(urls, { batch: false, nearest: false }, (url) => {
+    const { pathname } = new URL(url);
+    refusals.set(pathname, (refusals.get(pathname) ?? 0) + 1);
+    return Promise.resolve(pathname === "/livez" || refusals.get(pathname)! > 3 ? written() : overloaded(1));
+  });
+  const results = await Promise.allSettled(
+    Array.from({ length: 600 }, (_, at) => client.kv.put(`${at}`, "")),
+  );
+  expect(results.filter(({ status }) => status === "rejected")).toEqual([]);
 });
 
 test("a backlog accepts a burst, but no more than it can send in half the timeout once its rate is known", () => {

@@ -3,16 +3,29 @@ import { expect, spyOn, test } from "bun:test";
 import type { NodeId } from "../../../core/ids.ts";
 import type { ClusterControl } from "../../../edge/cluster/control.ts";
 import { HostOrderer } from "../../../edge/node/host/orderer.ts";
+import { baseLevel, currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { parkingService } from "../../../services/machines/command.ts";
+import { arbiters, withArbiters } from "../../harness/arbiter.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { atLevel, levels } from "../../harness/held.ts";
 import { nodesOf, prefixOf, regionalTopology, regionOf } from "../../harness/virtual_regions.ts";
 
 const namesOf = (region: number): string[] => nodesOf(region).map((node) => `n${node}`);
 const first = (region: number): NodeId => nodesOf(region)[0]!;
 
-async function run(regions: number, act: (cluster: Cluster) => Promise<void>): Promise<void> {
+async function run(
+  regions: number,
+  act: (cluster: Cluster) => Promise<void>,
+  { level = currentLevel, hasArbiters = false }: { readonly level?: number; readonly hasArbiters?: boolean } =
+    {},
+): Promise<void> {
   const delayMs = (a: NodeId, b: NodeId): number => regionOf(a) === regionOf(b) ? 0.25 : 40;
-  await using cluster = await Cluster.start(regionalTopology(regions), { delayMs });
+  const topology = regionalTopology(regions);
+  await using cluster = await Cluster.start(hasArbiters ? withArbiters(topology) : topology, {
+    delayMs,
+    hasPageCache: true,
+    ...atLevel(level),
+  });
   await cluster.sleep(5_000);
   await act(cluster);
 }
@@ -37,16 +50,17 @@ function copies(cluster: Cluster, regions: readonly number[], name: string): Pro
   );
 }
 
-/** The steps of `carillon recover --lose … --give-up …`. */
+/** The steps of `carillon recover --lose … --give-up …`. Any `arbiters` are lost too. */
 async function giveUp(cluster: Cluster, region: number, at: NodeId): Promise<void> {
+  const lost = [...namesOf(region), ...arbiters.filter((name) => cluster.names.includes(name))];
   await cluster.sleep(5_000);
   const control = cluster.control(at);
   await control.recovery.surveyLosses();
   for (const { by } of control.recovery.losses()) {
-    await cluster.control(Number(by.slice(1))).recovery.recover(namesOf(region), [`r${region}`]);
+    await cluster.control(Number(by.slice(1))).recovery.recover(lost, [`r${region}`]);
     await cluster.sleep(2_000);
   }
-  await control.recovery.giveUp(namesOf(region), [`r${region}`]);
+  await control.recovery.giveUp(lost, [`r${region}`]);
 }
 
 async function finished(cluster: Cluster, control: ClusterControl): Promise<void> {
@@ -55,47 +69,58 @@ async function finished(cluster: Cluster, control: ClusterControl): Promise<void
   expect(control.config()).toMatchObject({ pending: [], moves: [], logMoves: [] });
 }
 
-test("a command that one surviving group has executed commits in the other", () =>
-  run(3, async (cluster) => {
-    await write(cluster, 1, [0, 1, 2], "warm");
-    cluster.cut(nodesOf(1), nodesOf(2));
-    expect(await write(cluster, 1, [0, 1, 2], "split")).toBe(true);
-    await cluster.sleep(500);
-    cluster.partition(nodesOf(2));
-    await cluster.sleep(2_000);
-    expect(await copies(cluster, [0], "split")).toEqual([true, true, true]);
-    expect(cluster.at(4).blocked()).toHaveLength(1);
-    await giveUp(cluster, 2, 1);
-    await finished(cluster, cluster.control(1));
-    expect(await copies(cluster, [0, 1], "split")).not.toContain(false);
-  }), 60_000);
+test.each(levels)(
+  "a command that one surviving group has executed commits in the other (level %d)",
+  (level) =>
+    run(3, async (cluster) => {
+      await write(cluster, 1, [0, 1, 2], "warm");
+      cluster.cut(nodesOf(1), nodesOf(2));
+      expect(await write(cluster, 1, [0, 1, 2], "split")).toBe(true);
+      await cluster.sleep(500);
+      cluster.partition(nodesOf(2));
+      await cluster.sleep(2_000);
+      expect(await copies(cluster, [0], "split")).toEqual([true, true, true]);
+      expect(cluster.at(4).blocked()).toHaveLength(level === baseLevel ? 1 : 0);
+      await giveUp(cluster, 2, 1);
+      await finished(cluster, cluster.control(1));
+      expect(await copies(cluster, [0, 1], "split")).not.toContain(false);
+    }, { level }),
+  60_000,
+);
 
-test("no group aborts a command while a node has yet to log its commit", () =>
-  run(3, async (cluster) => {
-    await write(cluster, 1, [0, 1, 2], "warm");
-    await cluster.sleep(500);
-    cluster.cut(nodesOf(1), nodesOf(2));
-    const { propose } = HostOrderer.prototype;
-    using held = spyOn(HostOrderer.prototype, "propose").mockImplementation(
-      function (this: HostOrderer, group, payload, ...rest) {
-        if (group !== 1 || payload[0] !== parkingService) propose.call(this, group, payload, ...rest);
-      },
-    );
-    expect(await write(cluster, 1, [0, 1, 2], "late")).toBe(true);
-    await cluster.sleep(1_000);
-    cluster.partition(nodesOf(2));
-    await giveUp(cluster, 2, 1);
-    await cluster.sleep(6_000);
-    expect(cluster.control(1).config().pending).toEqual(["giving up group r2 waits for n1, n2, n3"]);
-    held.mockRestore();
-    await finished(cluster, cluster.control(1));
-    expect(await copies(cluster, [0, 1], "late")).not.toContain(false);
-  }), 60_000);
+test.each(levels)(
+  "no group aborts a command while a node has yet to log its commit (level %d)",
+  (level) =>
+    run(3, async (cluster) => {
+      await write(cluster, 1, [0, 1, 2], "warm");
+      await cluster.sleep(500);
+      cluster.cut(nodesOf(1), nodesOf(2));
+      const { propose } = HostOrderer.prototype;
+      using held = spyOn(HostOrderer.prototype, "propose").mockImplementation(
+        function (this: HostOrderer, group, payload, ...rest) {
+          if (group !== 1 || payload[0] !== parkingService) propose.call(this, group, payload, ...rest);
+        },
+      );
+      expect(await write(cluster, 1, [0, 1, 2], "late")).toBe(true);
+      await cluster.sleep(1_000);
+      cluster.partition(nodesOf(2));
+      await giveUp(cluster, 2, 1);
+      await cluster.sleep(6_000);
+      // If the groups prepare it, the arbiter keeps the commit for them.
+      expect(cluster.control(1).config().pending).toEqual(
+        level === baseLevel ? ["giving up group r2 waits for n1, n2, n3"] : [],
+      );
+      held.mockRestore();
+      await finished(cluster, cluster.control(1));
+      expect(await copies(cluster, [0, 1], "late")).not.toContain(false);
+    }, { level }),
+  60_000,
+);
 
 // The first region has the first group, and the coordinator of the configuration group.
-test.each([0, 2])(
-  "the cluster continues without region %d, which was lost under load",
-  (lost) =>
+test.each([[0, baseLevel, false], [2, baseLevel, false], [0, currentLevel, false], [2, currentLevel, true]])(
+  "the cluster continues without region %d, which was lost under load (level %d, with the arbiter: %p)",
+  (lost, level, hasArbiters) =>
     run(3, async (cluster) => {
       const [a, b] = [0, 1, 2].filter((region) => region !== lost) as [number, number];
       const [near, far] = [cluster.at(first(a)), cluster.at(first(b))];
@@ -103,17 +128,21 @@ test.each([0, 2])(
       for (const name of [log, kept]) await near.log(name).create().then(() => near.log(name).append("old"));
       for (const region of [0, 1, 2]) await write(cluster, first(region), [0, 1, 2], "old");
       const writes: { regions: number[]; name: string }[] = [];
+      const acknowledged = new Set<string>();
       for (let turn = 0; turn < 36; turn++) {
         const one = { regions: [[a, b], [a], [b], [a, b]][turn % 4]!, name: `key${turn}` };
         writes.push(one);
-        void write(cluster, first(turn % 3), [...one.regions, lost], one.name);
+        void write(cluster, first(turn % 3), [...one.regions, lost], one.name).then((ok) =>
+          ok && acknowledged.add(one.name)
+        );
         await cluster.sleep(7);
         // The survivors lose the region at different times.
         if (turn === 24) cluster.cut(nodesOf(lost), nodesOf(b));
       }
-      const mend = cluster.partition(nodesOf(lost));
+      const mend = cluster.partition([...nodesOf(lost), ...hasArbiters ? arbiters : []]);
       await cluster.sleep(3_000);
-      expect(Math.min(near.blocked().length, far.blocked().length)).toBeGreaterThan(0);
+      const isBlocked = level === baseLevel || hasArbiters;
+      expect([near, far].map((node) => node.blocked().length > 0)).toEqual([isBlocked, isBlocked]);
       await giveUp(cluster, lost, first(b));
       await finished(cluster, cluster.control(first(b)));
 
@@ -121,6 +150,8 @@ test.each([0, 2])(
       for (const { regions, name } of writes) {
         const found = new Set(await copies(cluster, regions, name));
         expect([name, found.size]).toEqual([name, 1]);
+        // If votes alone decide, only the lost region may have had them all.
+        if (level !== baseLevel && acknowledged.has(name)) expect([name, ...found]).toEqual([name, true]);
         outcomes.add(found.has(true));
       }
       expect(outcomes.size).toBe(2);
@@ -143,8 +174,8 @@ test.each([0, 2])(
       expect(await write(cluster, first(lost), [0, 1, 2], "stale")).toBe(false);
       expect(await keys()).toEqual(before);
       expect([...near.blocked(), ...far.blocked()]).toEqual([]);
-    }),
-  60_000,
+    }, { level, hasArbiters }),
+  120_000,
 );
 
 // The commit reaches the driver in the lost region after 40 ms, and its next step reaches the target after 80.

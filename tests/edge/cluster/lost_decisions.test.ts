@@ -2,8 +2,10 @@
 import { expect, spyOn } from "bun:test";
 import { CarillonError } from "../../../core/errors.ts";
 import { parked } from "../../../edge/cluster/check/parked.ts";
+import { baseLevel } from "../../../services/call/levels/command_levels.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
+import { levels } from "../../harness/held.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
@@ -15,7 +17,7 @@ onVirtualTime();
 const fine = { findings: [], unchecked: [] };
 
 /** eu1 has a copy of group us. Votes from ap take long. */
-async function start(commitsKept: number): Promise<Cluster> {
+async function start(commitsKept: number, level: number): Promise<Cluster> {
   const cluster = await startRegional({
     groups: (all) =>
       all.map((group) =>
@@ -23,6 +25,7 @@ async function start(commitsKept: number): Promise<Cluster> {
       ),
     delayMs: (from, to) => from === 1 || to === 1 ? 100 : 1,
     durability: "sync",
+    level,
     serviceLimits: { commitsKept },
   });
   for (const group of ["ap", "us"]) {
@@ -80,93 +83,114 @@ async function continued(cluster: Cluster): Promise<unknown> {
   );
 }
 
-slow.test("a recovery aborts the commands whose decision is lost, and lists their data", async () => {
-  await using cluster = await start(1);
-  await missDecisions(cluster);
-  expect(await recover(cluster)).toContain(
-    'Group us may lack their writes to key "us/a", log "us-a", messages',
-  );
-  expect(await continued(cluster)).toEqual([[2, 2], [1, 1]]);
-});
+slow.test.each(levels)(
+  "a recovery aborts the commands whose decision is lost, and lists their data (level %d)",
+  async (level) => {
+    await using cluster = await start(1, level);
+    await missDecisions(cluster);
+    expect(await recover(cluster)).toContain(
+      'Group us may lack their writes to key "us/a", log "us-a", messages',
+    );
+    expect(await continued(cluster)).toEqual([[2, 2], [1, 1]]);
+  },
+);
 
-slow.test("the check finds them after a recovery without a repair, which aborts nothing while a participant is silent", async () => {
-  await using cluster = await start(1);
-  await missDecisions(cluster);
-  {
-    // As in 0.2.0.
-    using _ = spyOn(parked, "inspect").mockResolvedValue([]);
+slow.test.each(levels)(
+  "the check finds them after a recovery without a repair, which aborts nothing while a participant is silent (level %d)",
+  async (level) => {
+    await using cluster = await start(1, level);
+    await missDecisions(cluster);
+    {
+      // As in 0.2.0.
+      using _ = spyOn(parked, "inspect").mockResolvedValue([]);
+      await recover(cluster);
+    }
+    const { admin, kv } = cluster.node("eu1");
+    // Later commits tell ap how far us has got, which must not abort them silently.
+    for (let round = 0; round < 8; round++) {
+      await cluster.at("eu1").txn().put("ap/c", "").put("us/c", "").commit();
+    }
+    expect((await failure(kv.get("us/a"))).code).toBe("no-quorum");
+    expect((await admin.check()).findings).toEqual([{
+      kind: "lost-decision",
+      group: "us",
+      message:
+        "Group us has lost the decisions of multi-group commands (3, with ap), so the data that they use stays blocked",
+      command: "carillon recover --repair",
+    }]);
+    const end = cluster.interceptPeerCalls(
+      "eu1",
+      (send) => (node, ...rest) => {
+        if (node === 1) throw new CarillonError("unreachable", "cut");
+        return send(node, ...rest);
+      },
+    );
+    expect(await admin.repair()).toMatchObject({
+      repaired: [],
+      unchecked: [{ group: "ap" }, { group: "us" }],
+    });
+    end();
+    expect((await cluster.node("ap1").admin.repair()).repaired).toHaveLength(2);
+    expect(await continued(cluster)).toEqual([[2, 2], [1, 1]]);
+  },
+);
+
+slow.test.each(levels)(
+  "commands whose commit another group remembers are applied (level %d)",
+  async (level) => {
+    await using cluster = await start(256, level);
+    await missDecisions(cluster);
+    expect(await recover(cluster)).not.toContain("may lack their writes");
+    expect(await continued(cluster)).toEqual([[2, 2], [2, 2]]);
+  },
+);
+
+slow.test.each(levels)(
+  "a group that waits for parts which the recovered copy never had aborts its own (level %d)",
+  async (level) => {
+    await using cluster = await start(1, level);
+    for (let round = 0; round < 4; round++) await send(cluster, "ap1", "b");
+    await cluster.sleep(500);
+    cluster.cut(["eu1", "ap1"], ["us1"]);
+    send(cluster, "ap1", "a").catch(() => {});
+    await until("ap1 has parked them", () => parkedAt(cluster, "ap1") === 3);
+    cluster.kill("us1");
+    await cluster.sleep(15_000);
     await recover(cluster);
-  }
-  const { admin, kv } = cluster.node("eu1");
-  // Later commits tell ap how far us has got, which must not abort them silently.
-  for (let round = 0; round < 8; round++) {
-    await cluster.at("eu1").txn().put("ap/c", "").put("us/c", "").commit();
-  }
-  expect((await failure(kv.get("us/a"))).code).toBe("no-quorum");
-  expect((await admin.check()).findings).toEqual([{
-    kind: "lost-decision",
-    group: "us",
-    message:
-      "Group us has lost the decisions of multi-group commands (3, with ap), so the data that they use stays blocked",
-    command: "carillon recover --repair",
-  }]);
-  const end = cluster.interceptPeerCalls(
-    "eu1",
-    (send) => (node, ...rest) => {
-      if (node === 1) throw new CarillonError("unreachable", "cut");
-      return send(node, ...rest);
-    },
-  );
-  expect(await admin.repair()).toMatchObject({ repaired: [], unchecked: [{ group: "ap" }, { group: "us" }] });
-  end();
-  expect((await cluster.node("ap1").admin.repair()).repaired).toHaveLength(2);
-  expect(await continued(cluster)).toEqual([[2, 2], [1, 1]]);
-});
+    expect(await continued(cluster)).toEqual([[1, 1], [1, 1]]);
+  },
+);
 
-slow.test("commands whose commit another group remembers are applied", async () => {
-  await using cluster = await start(256);
-  await missDecisions(cluster);
-  expect(await recover(cluster)).not.toContain("may lack their writes");
-  expect(await continued(cluster)).toEqual([[2, 2], [2, 2]]);
-});
+slow.test.each(levels)(
+  "commands that are decided and dropped during a check are no finding (level %d)",
+  async (level) => {
+    await using cluster = await start(1, level);
+    let isOver = false;
+    const load = Promise.all(["a", "b"].map(async (name) => {
+      while (!isOver) await send(cluster, "us1", name);
+    }));
+    for (let round = 0; round < 4; round++) expect(await cluster.node("eu1").admin.check()).toEqual(fine);
+    isOver = true;
+    await load;
+  },
+);
 
-slow.test("a group that waits for parts which the recovered copy never had aborts its own", async () => {
-  await using cluster = await start(1);
-  for (let round = 0; round < 4; round++) await send(cluster, "ap1", "b");
-  await cluster.sleep(500);
-  cluster.cut(["eu1", "ap1"], ["us1"]);
-  send(cluster, "ap1", "a").catch(() => {});
-  await until("ap1 has parked them", () => parkedAt(cluster, "ap1") === 3);
-  cluster.kill("us1");
-  await cluster.sleep(15_000);
-  await recover(cluster);
-  expect(await continued(cluster)).toEqual([[1, 1], [1, 1]]);
-});
-
-slow.test("commands that are decided and dropped during a check are no finding", async () => {
-  await using cluster = await start(1);
-  let isOver = false;
-  const load = Promise.all(["a", "b"].map(async (name) => {
-    while (!isOver) await send(cluster, "us1", name);
-  }));
-  for (let round = 0; round < 4; round++) expect(await cluster.node("eu1").admin.check()).toEqual(fine);
-  isOver = true;
-  await load;
-});
-
-slow.test("an intact group follows another's commit, although the recovered group lacks the command", async () => {
-  await using cluster = await start(256);
-  const write = (value: string): Promise<unknown> =>
-    cluster.at("ap1").txn().put("ap/k", value).put("eu/k", value).put("us/k", value).commit();
-  await write("old");
-  await cluster.sleep(500);
-  // eu1 gets the vote of ap, but neither the part nor the vote of us. No detour is tried this early.
-  cluster.cut(["eu1"], ["us1"]);
-  await write("new");
-  cluster.kill("us1");
-  await cluster.sleep(8_000);
-  expect(parkedAt(cluster, "eu1")).toBe(1);
-  await unprepared(() => recover(cluster));
-  const entries = await cluster.at("ap1").kv.getMany(["ap/k", "eu/k", "us/k"]);
-  expect(entries.map((entry) => entry!.text())).toEqual(["new", "new", "old"]);
-});
+slow.test.each(levels)(
+  "an intact group follows another's commit, although the recovered group lacks the command (level %d)",
+  async (level) => {
+    await using cluster = await start(256, level);
+    const write = (value: string): Promise<unknown> =>
+      cluster.at("ap1").txn().put("ap/k", value).put("eu/k", value).put("us/k", value).commit();
+    await write("old");
+    await cluster.sleep(500);
+    // eu1 gets the vote of ap, but neither the part nor the vote of us. No detour is tried this early.
+    cluster.cut(["eu1"], ["us1"]);
+    await write("new");
+    cluster.kill("us1");
+    await cluster.sleep(8_000);
+    expect(parkedAt(cluster, "eu1")).toBe(level === baseLevel ? 1 : 0);
+    await unprepared(() => recover(cluster));
+    const entries = await cluster.at("ap1").kv.getMany(["ap/k", "eu/k", "us/k"]);
+    expect(entries.map((entry) => entry!.text())).toEqual(["new", "new", "old"]);
+  },
+);

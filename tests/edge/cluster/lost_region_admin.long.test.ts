@@ -7,6 +7,8 @@ import { until } from "../../harness/until.ts";
 
 let cluster: RealCluster;
 let first: RealNode[], iad: RealNode, sin: RealNode;
+/** The acceptor of the configuration group in the first region. */
+let voter: string;
 
 const status = async (node: RealNode): Promise<ClusterStatus> =>
   await (await fetch(`${node.url}/v1/cluster`)).json() as ClusterStatus;
@@ -23,18 +25,19 @@ beforeAll(async () => {
 afterAll(() => cluster[Symbol.asyncDispose]());
 
 test("the configuration group has a vote in each region, and is shown apart from the others", async () => {
-  await until(
+  // A node that seems to be down during a join loses its vote to a neighbour.
+  [, voter = ""] = await until(
     "it has spread",
-    async () => (await status(iad)).configurationGroup!.acceptors.join() === "n1,iad,sin",
+    async () => /^(n\d),iad,sin$/.exec((await status(iad)).configurationGroup!.acceptors.join()),
   );
   expect((await clusterConfig(iad)).configurationGroup).toMatchObject({
     name: "+cluster",
-    acceptors: ["n1", "iad", "sin"],
+    acceptors: [voter, "iad", "sin"],
   });
   for (const { groups } of [await status(iad), await clusterConfig(iad)]) expect(groups).toHaveLength(1);
-  expect((await carillon(iad, "groups ls")).stderr).toContain("+cluster has the acceptors n1 iad sin");
+  expect((await carillon(iad, "groups ls")).stderr).toContain(`+cluster has the acceptors ${voter} iad sin`);
   expect((await carillon(iad, "status")).stdout).toMatch(
-    /^\+cluster\tstar\tn1 iad sin\t.*\(configuration\)$/m,
+    /^\+cluster\tstar\tn\d iad sin\t.*\(configuration\)$/m,
   );
 }, 60_000);
 
@@ -73,7 +76,7 @@ test(
     expect([code, stderr]).toEqual([
       5,
       expect.stringContaining(
-        "the configuration group +cluster has no quorum, because n1, sin cannot be reached. Nothing was changed",
+        `the configuration group +cluster has no quorum, because ${voter}, sin cannot be reached. Nothing was changed`,
       ),
     ]);
     expect((await carillon(iad, "doctor")).stdout).toContain("the configuration group has no quorum");

@@ -4,8 +4,10 @@ import { CarillonError } from "../../../core/errors.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { ForceSteps } from "../../../edge/cluster/controllers/force_steps.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
+import { baseLevel, currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
+import { atLevel, levels } from "../../harness/held.ts";
 import { reaching } from "../../harness/marks.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
@@ -14,7 +16,7 @@ import { onVirtualTime } from "../../harness/virtual_time.ts";
 onVirtualTime();
 
 /** Each group has one node of its name. Node `copy` also replicates `u`, and orders the configuration. */
-async function start(): Promise<Cluster> {
+async function start(level: number): Promise<Cluster> {
   const parsed = withMeta(parseTopology({
     nodes: ["a", "e", "u", "copy"].map((name) => ({ name })),
     groups: [
@@ -24,8 +26,13 @@ async function start(): Promise<Cluster> {
     ],
   }));
   const topology = { ...parsed, meta: { ...parsed.meta!, acceptors: [4], q1: 1, q2: 1 } };
-  const cluster = await Cluster.start(topology, { delayMs: () => 5, durability: "sync", hasPageCache: true });
-  await cluster.settled();
+  const cluster = await Cluster.start(topology, {
+    delayMs: () => 5,
+    durability: "sync",
+    hasPageCache: true,
+    ...atLevel(level),
+  });
+  await cluster.settled(level);
   for (const node of ["a", "copy"]) await count(cluster, node);
   await cluster.sleep(100);
   return cluster;
@@ -53,10 +60,11 @@ async function counts(cluster: Cluster): Promise<unknown[]> {
   return entries.map((entry) => entry!.json());
 }
 
-/** Only `a` gets the vote of `u`, and its disk stalls as it logs the commit. */
+/** Only `a` hears from `u` directly, and its disk stalls as it logs the commit. */
 async function commitUnlogged(cluster: Cluster, stallMs: number): Promise<void> {
   cluster.cut(["e", "copy"], ["u"]);
-  const found = cluster.pauseAt("commit: a replica finds the decision", ["a"]);
+  const finds = cluster.at("a").commandLevel() === baseLevel ? "the decision" : "all groups prepared";
+  const found = cluster.pauseAt(`commit: a replica finds ${finds}`, ["a"]);
   const counted = count(cluster, "a");
   const { resume } = await found;
   stall(cluster, "a", stallMs);
@@ -68,7 +76,7 @@ async function commitUnlogged(cluster: Cluster, stallMs: number): Promise<void> 
 slow.test(
   "a recovery waits for a commit that a stalled disk has yet to log",
   reaching(["recovery: a replica is told of another's commit"], async () => {
-    await using cluster = await start();
+    await using cluster = await start(baseLevel);
     await commitUnlogged(cluster, 16_000);
     const { code, stderr } = await cluster.carillon("copy", ["recover", "--lose", "u"]);
     expect([code, await counts(cluster)]).toEqual([0, [3, 3]]);
@@ -76,8 +84,24 @@ slow.test(
   }),
 );
 
+slow.test.each([false, true])(
+  "a prepared command commits although a disk stalls (it then loses power: %p)",
+  async (losesPower) => {
+    await using cluster = await start(currentLevel);
+    await commitUnlogged(cluster, losesPower ? 1e9 : 16_000);
+    expect((await cluster.at("e").kv.get("e"))!.json()).toBe(3);
+    if (losesPower) {
+      cluster.cutPower("a");
+      await cluster.open("a");
+      await cluster.sleep(3_000);
+    }
+    expect((await cluster.carillon("copy", ["recover", "--lose", "u"])).code).toBe(0);
+    expect(await counts(cluster)).toEqual([3, 3]);
+  },
+);
+
 slow.test("a disk that never resumes is named, and the recovery ends without its node", async () => {
-  await using cluster = await start();
+  await using cluster = await start(baseLevel);
   await commitUnlogged(cluster, 1e9);
   const { admin } = cluster.node("copy");
   expect(await failure(admin.forceRecovery(["u"]))).toMatchObject({
@@ -98,7 +122,7 @@ slow.test("a disk that never resumes is named, and the recovery ends without its
 });
 
 slow.test("a commit survives the restart of the only node that has decided it, if a round has seen it", async () => {
-  await using cluster = await start();
+  await using cluster = await start(baseLevel);
   await commitUnlogged(cluster, 1e9);
   await failure(cluster.node("copy").admin.forceRecovery(["u"]));
   cluster.cutPower("a");
@@ -110,29 +134,35 @@ slow.test("a commit survives the restart of the only node that has decided it, i
   expect(await counts(cluster)).toEqual([3, 3]);
 });
 
-slow.test("no group commits with a vote from before the recovery", async () => {
-  await using cluster = await start();
+slow.test.each(levels)("no group commits with a vote from before the recovery (level %d)", async (level) => {
+  await using cluster = await start(level);
   cluster.cut(["e", "copy"], ["u"]);
   stall(cluster, "e", 12_000);
   const counted = count(cluster, "a").then(() => "done", ({ outcome }) => outcome);
   await cluster.sleep(100);
   await lose(cluster);
   expect((await cluster.carillon("copy", ["recover", "--lose", "u"])).code).toBe(0);
-  expect([await counted, await counts(cluster)]).toEqual(["unknown", [2, 2]]);
+  expect([await counted, await counts(cluster)]).toEqual([level === baseLevel ? "unknown" : "none", [2, 2]]);
 });
 
-slow.test("a transaction that the recovered group has lost is not attempted again", async () => {
-  await using cluster = await start();
-  const proposing = cluster.pauseAt("commit: a delegate proposes its part", ["u"]);
-  const counted = count(cluster, "e").then(() => "done", ({ outcome }) => outcome);
-  const { resume } = await proposing;
-  cluster.cut(["e", "copy"], ["u"]);
-  resume();
-  await cluster.sleep(100);
-  await lose(cluster);
-  expect((await cluster.carillon("copy", ["recover", "--lose", "u"])).code).toBe(0);
-  expect([await counted, await counts(cluster)]).toEqual(["unknown", [3, 3]]);
-});
+slow.test.each(levels)(
+  "a transaction that the recovered group has lost is not attempted again (level %d)",
+  async (level) => {
+    await using cluster = await start(level);
+    const proposing = cluster.pauseAt("commit: a delegate proposes its part", ["u"]);
+    const counted = count(cluster, "e").then(() => "done", ({ outcome }) => outcome);
+    const { resume } = await proposing;
+    cluster.cut(["e", "copy"], ["u"]);
+    resume();
+    await cluster.sleep(100);
+    await lose(cluster);
+    expect((await cluster.carillon("copy", ["recover", "--lose", "u"])).code).toBe(0);
+    expect([await counted, await counts(cluster)]).toEqual([level === baseLevel ? "unknown" : "applied", [
+      3,
+      3,
+    ]]);
+  },
+);
 
 slow.test("a recovery does not wait for a log replica whose spanning group is lost too", async () => {
   const learners = ["a", "u"];
@@ -153,7 +183,7 @@ slow.test("a recovery does not wait for a log replica whose spanning group is lo
 });
 
 slow.test("the command reports a hand-over that has failed, and still finishes the recovery", async () => {
-  await using cluster = await start();
+  await using cluster = await start(currentLevel);
   await lose(cluster);
   using _ = spyOn(ForceSteps.prototype, "check").mockResolvedValueOnce(["group u may still accept writes"]);
   const { code, stderr } = await cluster.carillon("copy", ["recover", "--lose", "u"]);
@@ -162,7 +192,7 @@ slow.test("the command reports a hand-over that has failed, and still finishes t
 });
 
 slow.test("a node that refuses its report is not passed over", async () => {
-  await using cluster = await start();
+  await using cluster = await start(currentLevel);
   await lose(cluster);
   const { peers } = cluster.at("copy").context;
   const call = peers.call.bind(peers);

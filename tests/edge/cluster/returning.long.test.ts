@@ -17,6 +17,8 @@ const transferMs = 2 * roundTripMs("iad", "sin");
 /** How much longer than in the steady states a call may take. */
 function marginMs(what: string, lost: string): number {
   if (lost === "fra" && /^(global|surviving|log creation)/.test(what)) return transferMs;
+  // Such a write waits for the region again once that holds its read leases, while other groups may still be catching up.
+  if (what.startsWith("global put")) return queueMs + jitterMs;
   // These go to the nearer replica in fra again, once that has caught up in their group. The call and its entry may each queue.
   if (lost === "fra" && what.startsWith("remote")) return 2 * queueMs;
   return what.startsWith("log creation") ? heartbeatMs : jitterMs;

@@ -252,6 +252,12 @@ describe("shards", () => {
     expect(regions.join(" ")).toBe("fra fra fra iad iad iad iad sin");
   });
 
+  test("that cannot survive a region get their remote copy on a node that is not drained", () => {
+    const start = sharded("a1@x b1@y c1@z a2@x b2@y c2@z iad-a1 sin-a1");
+    const document = kept(withFields(drainNode("iad-a1", true)(start, []), { survive: "region" }));
+    expect(text(document, learnersOf(document.groups[0]!))).toBe("a1 b1 c1 sin-a1");
+  });
+
   slow.test("settle after any changes, even if their coordinators disagree on who is down", async () => {
     const step = fc.record({
       kind: fc.nat(8),

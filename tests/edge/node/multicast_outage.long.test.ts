@@ -21,12 +21,12 @@ const [addGlobal, send, listen, addWorld] = guides.find(({ path }) => path === "
 
 /** Less than any trip to another region. */
 const localMs = 20;
-/** The guide's "about two seconds". */
+/** Within the three seconds that are guaranteed. */
 const pauseMs = 2_500;
 const farthestMs = (region: string): Millis => Math.max(...regions.map((to) => roundTripMs(region, to)));
 
 test.each([["cut off", deployed], ["killed", demo]] as const)(
-  "messages to two regions stop one's listeners and messages while the other is %s, and nothing else",
+  "messages to two regions pause one's listeners and messages once when the other is %s, and nothing else",
   async (fault, layout) => {
     await using cluster = await start(layout, fault);
     const traffic = await localTraffic(cluster);
@@ -36,28 +36,34 @@ test.each([["cut off", deployed], ["killed", demo]] as const)(
     const tripMs = roundTripMs("fra", "iad");
     for (const span of [before, after]) {
       expect(failures(traffic, span)).toEqual([]);
-      expect(slowestCall(traffic, "fra: send fra,iad", span)).toBeWithin(tripMs, tripMs + localMs);
-      expect(slowestDelivery(traffic, "iad: iad", "fra: send fra,iad", span)).toBeLessThan(tripMs + localMs);
-      expect(slowestDelivery(traffic, "fra: fra", "fra: send fra", span)).toBeLessThan(tripMs / 2 + localMs);
-      expect(slowestCall(traffic, "fra: send fra", span)).toBeLessThan(tripMs / 2 + localMs);
+      expect(slowestCall(traffic, "fra: send fra,iad", span)).toBeWithin(
+        1.5 * tripMs,
+        1.5 * tripMs + localMs,
+      );
+      // A busy stream waits for its tick.
+      expect(slowestDelivery(traffic, "iad: iad", "fra: send fra,iad", span)).toBeLessThan(
+        1.5 * tripMs + localMs + 5,
+      );
+      expect(slowestDelivery(traffic, "fra: fra", "fra: send fra", span)).toBeLessThan(tripMs + localMs);
+      expect(slowestCall(traffic, "fra: send fra", span)).toBeLessThan(tripMs + localMs);
     }
     expect(failures(traffic, outage, fault === "killed" ? "iad" : undefined)).toEqual([
-      "fra: send fra no-quorum none",
       "fra: send fra,iad no-quorum none",
       ...fault === "cut off" ? ["iad: send iad no-quorum none"] : [],
     ]);
     expect(listening(traffic, outage)).toEqual({
-      "fra: fra": "waits for iad",
+      "fra: fra": "receives",
       "iad: iad": fault === "cut off" ? "waits for fra" : "silent",
       "sin: sin": "receives",
     });
     const always = { from: before.from, to: after.to };
+    expect(slowestDelivery(traffic, "fra: fra", "fra: send fra", always)).toBeLessThan(pauseMs);
+    expect(slowestDelivery(traffic, "fra: fra", "fra: send fra", outage)).toBeLessThan(localMs);
     for (const name of ["fra: put", "fra: append", "sin: put", "sin: append", "sin: send sin"]) {
       expect(slowestCall(traffic, name, always), name).toBeLessThan(localMs);
     }
     expect(slowestDelivery(traffic, "sin: sin", "sin: send sin", always)).toBeLessThan(localMs);
   },
-  120_000,
 );
 
 test("if no message to both is in flight, only those that name the lost region fail", async () => {
@@ -125,7 +131,7 @@ test.each(
     [`${lost}: ${lost}`]: "receives",
     [`${lost}: ${lost},${group}`]: `waits for ${group}`,
   });
-}, 120_000);
+});
 
 test(
   "the guide's commands add a global group, which delays merged local messages even while it is idle",

@@ -46,7 +46,6 @@ const servedMsMax = 1_000;
 /** A node refuses after two seconds of silence. The rest is for late timers and the response. */
 const refusedMsMax = 2_250;
 const probeEveryMs = 250;
-const attemptsMax = 5;
 /** The pause of cross-region senders in the middle of the outage, which keeps the load light. */
 const calmMs = 300;
 
@@ -116,17 +115,12 @@ export async function rideOut(
     return { began, end };
   }
 
-  /** False only if no healthy region reports a blocked key. Throws if one does, and yet refuses no write to it. */
-  async function refusesBlockedWrite(began: number): Promise<boolean> {
-    const blocksKeys = async (region: string): Promise<boolean> =>
-      (await clients.get(regions.nodesOf(region)[0]!)!.status()).blocked!
-        .some(({ group, keys }) => group === region && keys.length > 0);
-    await until("a write to a blocked key is refused", async () => {
-      if (refused.durations.has(blockedWrite)) return true;
-      if (performance.now() - began < 2 * refusedMsMax) return false;
-      return !(await Promise.all(healthy.map(blocksKeys))).includes(true);
-    }, 30_000);
-    return refused.durations.has(blockedWrite);
+  /** The transfers that were in flight are decided without the lost region. */
+  async function writeSharedKeys(): Promise<void> {
+    await Promise.all(healthy.map((region) => {
+      const load = pairs.find(({ pair }) => pair.includes(region) && pair.includes(lost))!;
+      return clients.get(regions.nodesOf(region)[0]!)!.kv.increment(load.accountIn(region), 0);
+    }));
   }
 
   try {
@@ -141,15 +135,11 @@ export async function rideOut(
       };
     }
 
-    let taken = await begin();
+    const taken = await begin();
     for (const load of locals) load.write(bytes / locals.length, forMs);
-    // It is chance whether a transfer is undecided at that moment: its group may miss the timestamp, or the node may still
-    // hold it back. An outage that blocks no key is repeated.
-    for (let attempt = 1; !await refusesBlockedWrite(taken.began); attempt++) {
-      if (attempt === attemptsMax) throw new Error(`none of ${attempt} outages has blocked a key`);
-      await taken.end();
-      taken = await begin();
-    }
+    // The restarts begin after the pause, since they would be a second fault.
+    await elapse(refusedMsMax, "the commands in flight are parked and decided");
+    await writeSharedKeys();
     const { began } = taken;
     for (const [index, node] of restarted.entries()) {
       const dueAt = began + forMs * (index + 1) / (restarted.length + 1);

@@ -200,7 +200,9 @@ export class PairLoad {
       this.onAttempt(kind, this.pair[side]!, performance.now() - began);
       return "applied";
     } catch (error) {
-      if (!(error instanceof CarillonError) || !error.retryable && error.code !== "closed") throw error;
+      if (!(error instanceof CarillonError)) throw error;
+      const lacksResults = error.code === "no-quorum" && error.outcome === "applied";
+      if (!error.retryable && error.code !== "closed" && !lacksResults) throw error;
       this.onAttempt(kind, this.pair[side]!, performance.now() - began, error);
       return error.outcome;
     }

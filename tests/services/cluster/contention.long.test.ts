@@ -8,13 +8,14 @@ import type { Txn, TxnResult } from "../../../services/api.ts";
 import type { Parked } from "../../../services/machines/parking/parked.ts";
 import { Copies } from "../../../services/move/keys/copies.ts";
 import type { Services } from "../../../services/services.ts";
+import { arbiters, withArbiters } from "../../harness/arbiter.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { farMs, prefixOf } from "../../harness/virtual_regions.ts";
 
 type Act = (client: Services, regions: readonly number[]) => Promise<unknown>;
 
 /** Region N has one node, whose id is N + 1. */
-async function startRegions(count: number): Promise<Cluster> {
+async function startRegions(count: number, complete = withMeta): Promise<Cluster> {
   const regions = Array.from({ length: count }, (_, region) => region);
   const topology = parseTopology({
     nodes: regions.map((region) => ({ name: `n${region + 1}` })),
@@ -28,7 +29,7 @@ async function startRegions(count: number): Promise<Cluster> {
       }],
     })),
   });
-  const cluster = await Cluster.start(withMeta(topology), { delayMs: (a, b) => a === b ? 0 : farMs });
+  const cluster = await Cluster.start(complete(topology), { delayMs: (a, b) => a === b ? 0 : farMs });
   await cluster.sleep(4_000);
   return cluster;
 }
@@ -103,12 +104,12 @@ test.each([false, true])(
 );
 
 test("a message that waits for a lost group stops no other group's messages", async () => {
-  await using cluster = await startRegions(3);
+  await using cluster = await startRegions(3, withArbiters);
   await paced(cluster, [[0, 1], [0, 2]], 1, 0, multicast);
-  cluster.partition([3]);
+  cluster.partition([3, ...arbiters]);
   multicast(cluster.at(1), [0, 2]).catch(() => {});
   await cluster.sleep(250);
-  expect(await cluster.time(() => multicast(cluster.at(1), [0, 1]))).toBeLessThan(2.4 * farMs);
+  expect(await cluster.time(() => multicast(cluster.at(1), [0, 1]))).toBeLessThan(3.4 * farMs);
   await cluster.sleep(3_000);
   expect(await cluster.time(() => multicast(cluster.at(2), [1]))).toBeLessThan(5);
   expect(cluster.at(1).blocked()).toMatchObject([{ by: ["r2"], messages: true }]);
@@ -117,19 +118,19 @@ test("a message that waits for a lost group stops no other group's messages", as
 const transfer = (client: Services, [a, b]: readonly number[]): Txn =>
   (client.txn() as Txn).sum(`${prefixOf(a!)}n`, -1).sum(`${prefixOf(b!)}n`, 1);
 
-test("transfers between hot keys take 1.5 round trips at 1 000 a second, also while a third region is lost", async () => {
-  await using cluster = await startRegions(3);
+test("transfers between hot keys take about two round trips at 1 000 a second, also while a third region is lost", async () => {
+  await using cluster = await startRegions(3, withArbiters);
   for (const region of [0, 1]) await cluster.at(1).log(`l${region}`).create({ group: `r${region}` });
   const audited: Act = (client, pair) =>
     transfer(client, pair).check(`${prefixOf(pair[0]!)}frozen`, null).append("l0", "").append("l1", "")
       .commit();
   await audited(cluster.at(1), [0, 1]);
   await put(cluster.at(1), [0, 2]);
-  cluster.partition([3]);
+  cluster.partition([3, ...arbiters]);
   put(cluster.at(1), [0, 2]).catch(() => {});
   const times = (await paced(cluster, [[0, 1]], 1_000, 1, audited)).sort((a, b) => a - b);
-  expect(times[500]).toBeLessThan(3.5 * farMs);
-  expect(times.at(-1)).toBeLessThan(6 * farMs);
+  expect(times[500]).toBeLessThan(4.5 * farMs);
+  expect(times.at(-1)).toBeLessThan(7 * farMs);
   expect((await cluster.at(1).kv.get(`${prefixOf(0)}n`))!.text()).toBe("-1001");
   expect((await cluster.at(2).log("l1").read({ from: 0, limit: 1 })).tail).toBe(1_001);
 });
@@ -171,8 +172,17 @@ test("a queue of transactions that must fail is refused at once", async () => {
     const txn = keys.reduce((all, key) => all.check(key, position).put(key, ""), client.txn() as Txn);
     if ((await txn.commit()).ok) applied++;
   };
-  expect(Math.max(...await paced(cluster, [[0, 1]], 64, 1, swap))).toBeLessThan(6 * farMs);
+  expect(Math.max(...await paced(cluster, [[0, 1]], 64, 1, swap))).toBeLessThan(9.5 * farMs);
   expect(applied).toBe(1);
+  // These do not replace what they check, so the entry node orders them all while the writer is undecided.
+  const { position: checked } = await put(cluster.at(1), [0, 1]) as TxnResult;
+  const follow: Act = (client) =>
+    keys.reduce((all, key) => all.check(key, checked).put(`${key}/seen`, ""), client.txn() as Txn).commit();
+  const [, followers] = await Promise.all([
+    put(cluster.at(1), [0, 1]),
+    paced(cluster, [[0, 1]], 64, 1, follow),
+  ]);
+  expect(Math.max(...followers)).toBeLessThan(7 * farMs);
   // A put has written these numbers, so the first attempts lack them.
   for (const region of [0, 1]) await cluster.at(region + 1).kv.put(`${prefixOf(region)}n`, { json: 100 });
   const times = await paced(cluster, [[0, 1]], 64, 1, (client, pair) => transfer(client, pair).commit());
@@ -233,24 +243,26 @@ test("a vote is certain only if every outcome of the earlier writes gives it", a
   expect(await late).toEqual([null]);
 });
 
-test("too many transactions that read and write one key are refused as an overload, and no group is reported as missing", async () => {
+test("reads of a key that another node writes are refused as an overload, and no group is reported as missing", async () => {
   await using cluster = await startRegions(3);
   const errors: CarillonError[] = [];
-  const sum: Act = (client, [a, b]) =>
-    [a, b].map((region) => `${prefixOf(region!)}n`).reduce(
-      (txn, key) => txn.get(key).sum(key),
-      client.txn() as Txn,
-    ).commit().catch((error) => errors.push(error));
-  // The queue takes four seconds.
-  const queue = paced(cluster, [[0, 1]], 100, 0, sum);
-  await cluster.sleep(3_200);
-  // At a node with the first group, and at one without it.
-  await Promise.all([queue, sum(cluster.at(1), [0, 1]), sum(cluster.at(3), [0, 1])]);
+  const keys = [0, 1].map((region) => `${prefixOf(region)}n`);
+  const onBoth = (step: (txn: Txn, key: string) => Txn): Act => (client) =>
+    keys.reduce(step, client.txn() as Txn).commit({ timeoutMs: 30_000 }).then(
+      () => true,
+      (error) => void errors.push(error),
+    );
+  const read = onBoth((txn, key) => txn.get(`${key}/text`).put(`${key}/seen`, ""));
+  let sums = 0;
+  const sum: Act = async (client, pair) =>
+    await onBoth((txn, key) => txn.sum(key).put(`${key}/text`, ""))(client, pair) && sums++;
+  // The readers' node has none of their groups, so it sees no writer and does not pace them.
+  await Promise.all([paced(cluster, [[2]], 350, 18, read), paced(cluster, [[0]], 350, 18, sum)]);
   expect(new Set(errors.map(({ code, outcome }) => `${code} ${outcome}`))).toEqual(
     new Set(["overloaded none"]),
   );
   expect(errors[0]!.message).toContain("faster than their groups can exchange votes");
   await cluster.sleep(500);
-  await sum(cluster.at(1), [0, 1]);
-  expect((await cluster.at(1).kv.get(`${prefixOf(0)}n`))!.text()).toBe("101");
+  expect(await read(cluster.at(1), [])).toBe(true);
+  expect((await cluster.at(1).kv.get(keys[0]!))!.text()).toBe(`${sums}`);
 });

@@ -7,8 +7,9 @@ import { Host } from "../../../edge/node/host/host.ts";
 import { HostOrderer } from "../../../edge/node/host/orderer.ts";
 import type { Txn } from "../../../services/api.ts";
 import type { ServiceLimits } from "../../../services/limits.ts";
-import { parkingService } from "../../../services/machines/command.ts";
+import { arbiters, withArbiters } from "../../harness/arbiter.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { hasOutcome } from "../../harness/outcomes.ts";
 
 /** The second region has three nodes, and the others one. */
 const regions = { ap: [1], eu: [2, 3, 4], sa: [5], us: [6] };
@@ -28,10 +29,11 @@ const topology = withMeta(parseTopology({
 async function run(
   act: (cluster: Cluster) => Promise<void>,
   limits: Partial<ServiceLimits> = {},
+  founding = topology,
 ): Promise<void> {
   const isNear = (a: number, b: number): boolean =>
     Object.values(regions).some((ids) => ids.includes(a) && ids.includes(b));
-  await using cluster = await Cluster.start(topology, {
+  await using cluster = await Cluster.start(founding, {
     delayMs: (a, b) => isNear(a, b) ? 0.2 : roundTripMs / 2,
     serviceLimits: limits,
   });
@@ -43,7 +45,7 @@ function failure(call: Promise<unknown>): Promise<unknown> {
   return call.then(() => "no failure", (error) => error);
 }
 
-test("a transaction takes one round trip from any node, and involves only its groups", () =>
+test("a transaction takes 1.5 round trips from any node, and involves only its groups", () =>
   run(async (cluster) => {
     const transfer = (node: number) =>
       cluster.at(node).txn().sum("eu/a", -1).sum("us/a", 1).get("us/b").commit();
@@ -51,7 +53,7 @@ test("a transaction takes one round trip from any node, and involves only its gr
     using tell = spyOn(HostOrderer.prototype, "tell");
     for (const node of [3, us, ap]) {
       for (let turn = 0; turn < 3; turn++) {
-        expect(await cluster.time(() => transfer(node))).toBeLessThan(1.15 * roundTripMs);
+        expect(await cluster.time(() => transfer(node))).toBeLessThan(1.65 * roundTripMs);
         await cluster.sleep(roundTripMs);
       }
     }
@@ -131,25 +133,33 @@ test("the results survive the replica that was to send them", () =>
     expect((await cluster.at(us).kv.get("us/n"))!.text()).toBe("1");
   }));
 
-test("while a region is lost, only the keys of a transaction in flight are blocked", () =>
-  run(async (cluster) => {
-    const write = (node: number, ...keys: string[]) =>
-      keys.reduce((txn, key) => txn.put(key, ""), cluster.at(node).txn() as Txn).commit({ timeoutMs: 3_000 });
-    await write(ap, "eu/a", "us/a");
-    await cluster.sleep(roundTripMs);
-    const reconnect = cluster.isolate([us]);
-    expect(await failure(write(ap, "eu/held", "us/a"))).toMatchObject({
-      code: "timeout",
-      outcome: "unknown",
-    });
-    const refused = { code: "no-quorum", outcome: "none", facts: { groups: ["us"] } };
-    for (const node of [ap, sa]) expect(await failure(write(node, "eu/free", "us/a"))).toMatchObject(refused);
-    expect(await failure(write(ap, "eu/held", "sa/free"))).toMatchObject(refused);
-    expect(await cluster.time(() => write(ap, "eu/free", "sa/free"))).toBeLessThan(2 * roundTripMs);
-    reconnect();
-    while (cluster.at(eu).blocked().length > 0) await cluster.sleep(100);
-    expect(await write(ap, "eu/held", "us/a")).toMatchObject({ ok: true });
-  }));
+test("while a region and the arbiter are lost, only the keys of a transaction in flight are blocked", () =>
+  run(
+    async (cluster) => {
+      const write = (node: number, ...keys: string[]) =>
+        keys.reduce((txn, key) => txn.put(key, ""), cluster.at(node).txn() as Txn).commit({
+          timeoutMs: 3_000,
+        });
+      await write(ap, "eu/a", "us/a");
+      await cluster.sleep(roundTripMs);
+      const reconnect = cluster.isolate([us, ...arbiters]);
+      expect(await failure(write(ap, "eu/held", "us/a"))).toMatchObject({
+        code: "timeout",
+        outcome: "unknown",
+      });
+      const refused = { code: "no-quorum", outcome: "none", facts: { groups: ["us"] } };
+      for (const node of [ap, sa]) {
+        expect(await failure(write(node, "eu/free", "us/a"))).toMatchObject(refused);
+      }
+      expect(await failure(write(ap, "eu/held", "sa/free"))).toMatchObject(refused);
+      expect(await cluster.time(() => write(ap, "eu/free", "sa/free"))).toBeLessThan(2 * roundTripMs);
+      reconnect();
+      while (cluster.at(eu).blocked().length > 0) await cluster.sleep(100);
+      expect(await write(ap, "eu/held", "us/a")).toMatchObject({ ok: true });
+    },
+    {},
+    withArbiters(topology),
+  ));
 
 test("a retry waits for its parked part, although the result of the other part has moved to that group", async () => {
   // Without distance, so that the move ends before calls are refused as blocked.
@@ -162,7 +172,7 @@ test("a retry waits for its parked part, although the result of the other part h
   const { orderer } = cluster.running(us);
   const propose = orderer.propose.bind(orderer);
   using undecided = spyOn(orderer, "propose").mockImplementation((group, bytes, refused, ...rest) => {
-    if (bytes[0] !== parkingService) propose(group, bytes, refused, ...rest);
+    if (!hasOutcome(bytes)) propose(group, bytes, refused, ...rest);
     else refused(new CarillonError("overloaded", "Cannot propose the decision"));
   });
   await write();

@@ -359,7 +359,7 @@ test("a scan of two groups never sees half a transfer, page by page neither", as
       entries.reduce((sum, entry) => sum + entry.json<number>(), 0);
     const seen = new Set<string>();
     const reading = services.map(async ({ kv }, node) => {
-      for (let n = 0; n < 60; n++) {
+      for (let n = 0; n < (seen.size > 20 ? 60 : 600); n++) {
         const page = await kv.scan({ reverse: n % 2 === 0 });
         const first = await kv.scan({ limit: 1 + n % 4 });
         const rest = await kv.scan({ cursor: first.cursor!, at: first.position });

@@ -9,6 +9,7 @@ import {
   headerBytes,
   kvService,
   logService,
+  preparesBit,
   queueService,
   stamp,
   txnService,
@@ -43,9 +44,11 @@ class Group {
   /** The votes with results, by the timestamp of their command. */
   readonly votes = new Map<number, CertainVote>();
   readonly machines;
+  readonly #prepares: boolean;
   #clock = 0;
 
-  constructor() {
+  constructor(prepares = false) {
+    this.#prepares = prepares;
     const [{ kv }, logs] = [this, new LogMachine(1)];
     const txn: TxnMachine = new TxnMachine({
       home: 1,
@@ -86,7 +89,7 @@ class Group {
     const isParked = this.parking.take({
       position,
       origin: 7,
-      bytes: stamp(bytes, service, position.major),
+      bytes: stamp(bytes, service, position.major + (isForSeveral && this.#prepares ? preparesBit : 0)),
       participants: isForSeveral ? [1, 2] : [],
       isShared: false,
       isDelegated: isForSeveral,
@@ -95,7 +98,10 @@ class Group {
   }
 
   resolve({ position, origin }: Parked, commits: boolean): void {
-    const bytes = encodeResolve({ decisions: [{ position, origin, commits }], progress: [] });
+    const bytes = encodeResolve({
+      decisions: [{ position, origin, step: { kind: "end", ending: commits ? "commit" : "abort" } }],
+      progress: [],
+    });
     this.parking.apply(this.#next(), new Reader().reset(bytes, headerBytes));
   }
 
@@ -233,7 +239,7 @@ function orderOnJobs(prng: Prng, group: Group): void {
 slow.test("a certain vote is the vote after the earlier decisions, whichever they are", () => {
   const early = { yes: 0, no: 0 };
   for (let seed = 1; seed <= 120; seed++) {
-    const [prng, group] = [new Prng(seed), new Group()];
+    const [prng, group] = [new Prng(seed), new Group(seed % 2 === 0)];
     const { parking } = group;
     const certain = new Map<number, CertainVote>();
     for (let step = 0; step < 200 || !parking.isEmpty; step++) {

@@ -4,6 +4,7 @@ import type { Miss } from "../../../core/effects.ts";
 import { CarillonError } from "../../../core/errors.ts";
 import { type Position, start } from "../../../core/position.ts";
 import { parseTopology } from "../../../core/topology.ts";
+import { Commits } from "../../../services/machines/parking/commits.ts";
 import { nameOf } from "../../../services/machines/parking/parked.ts";
 import { Delegate, type DelegateOptions } from "../../../services/commit/delegate.ts";
 import { type Message, positionOf } from "../../../services/commit/notes.ts";
@@ -30,7 +31,7 @@ function setUp() {
     isLost: false,
     applied: start as Position,
     restoredAt: start as Position,
-    parking: { find: () => undefined },
+    parking: { find: () => undefined, commits: new Commits() },
     waits: [] as (() => void)[],
     confirm: (_: unknown, passed: () => void) => (replica.waits.push(passed), () => {}),
   };
@@ -54,6 +55,7 @@ function setUp() {
     courier: { send: (_: number, { kind }: Message) => state.sent.push(kind) },
     after: (_: number, callback: () => void) => (state.expire = callback, () => {}),
     requests: { closed: false },
+    pacer: {},
     replicas: { replicaOf: () => replica },
     resolver: { announceAbsent: () => {} },
     refusal: () => state.refusal,
@@ -73,6 +75,13 @@ test("a replica that has passed the position without the command reports a miss"
 test("a replica that has passed it through a checkpoint does not", () => {
   const { delegate, replica, sent } = setUp();
   replica.applied = replica.restoredAt = later;
+  delegate.receive(origin, query);
+  expect(sent).toEqual([]);
+});
+
+test("nor does one whose group has been recovered since", () => {
+  const { delegate, replica, sent } = setUp();
+  replica.applied = replica.parking.commits.recoveredAt = later;
   delegate.receive(origin, query);
   expect(sent).toEqual([]);
 });

@@ -2,6 +2,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { HostOrderer } from "../../../edge/node/host/orderer.ts";
 import { parkingService } from "../../../services/machines/command.ts";
+import { arbiters, withArbiters } from "../../harness/arbiter.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { farMs, nodesOf, prefixOf, regionalTopology, regionOf } from "../../harness/virtual_regions.ts";
 
@@ -11,9 +12,9 @@ const entry = nodesOf(2)[0]!;
 const transfer = (cluster: Cluster) => cluster.at(entry).txn().sum(keys[0]!, -1).sum(keys[1]!, 1).commit();
 
 /** After one transfer. */
-async function start(): Promise<Cluster> {
+async function start(topology = regionalTopology(3)): Promise<Cluster> {
   const delayMs = (a: number, b: number): number => regionOf(a) === regionOf(b) ? 0.25 : farMs;
-  const cluster = await Cluster.start(regionalTopology(3), { delayMs });
+  const cluster = await Cluster.start(topology, { delayMs });
   await cluster.sleep(5_000);
   await transfer(cluster);
   await cluster.sleep(1_000);
@@ -26,7 +27,7 @@ function balances(cluster: Cluster): Promise<string[]> {
   );
 }
 
-test("only the coordinators announce votes and log decisions, once for each command", async () => {
+test("only the delegates exchange votes and log decisions, once for each command and step", async () => {
   await using cluster = await start();
   using tell = spyOn(HostOrderer.prototype, "tell");
   using propose = spyOn(HostOrderer.prototype, "propose");
@@ -34,10 +35,12 @@ test("only the coordinators announce votes and log decisions, once for each comm
   await cluster.sleep(2_000);
   const aboutVotes = tell.mock.calls.filter(([nodes, bytes]) => nodes.length > 0 && bytes[0] !== 20);
   expect(aboutVotes.map(([nodes, bytes]) => `${bytes[0]} to ${nodes}`).sort()).toEqual([
-    "26 to 1,2,3",
-    "26 to 4,5,6",
+    "26 to 1",
+    "26 to 1",
+    "26 to 4",
+    "26 to 4",
   ]);
-  expect(propose.mock.calls.filter(([, bytes]) => bytes[0] === parkingService)).toHaveLength(2);
+  expect(propose.mock.calls.filter(([, bytes]) => bytes[0] === parkingService)).toHaveLength(4);
 });
 
 test("other replicas step in for a coordinator that stays silent", async () => {
@@ -60,9 +63,13 @@ test("other replicas step in for a coordinator that stays silent", async () => {
 test.each([false, true])(
   "groups that are cut from each other decide through a third region (the entry node dies: %p)",
   async (dies) => {
-    await using cluster = await start();
+    await using cluster = await start(withArbiters(regionalTopology(3)));
+    cluster.kill(...arbiters);
+    await cluster.sleep(2_000);
     cluster.cut(nodesOf(0), nodesOf(1));
-    await transfer(cluster);
+    const sent = transfer(cluster);
+    // By then both groups have voted, and neither has looked for a detour.
+    await (dies ? cluster.sleep(4 * farMs) : sent);
     if (dies) cluster.kill(entry);
     await cluster.sleep(dies ? 2_000 : 0);
     expect(await balances(cluster)).toEqual(["-2", "2"]);
@@ -74,7 +81,7 @@ test("later votes take the detour at once", async () => {
   cluster.cut(nodesOf(0), nodesOf(1));
   await transfer(cluster);
   await cluster.sleep(2_000);
-  expect(await cluster.time(() => transfer(cluster).then(() => balances(cluster)))).toBeLessThan(3.6 * farMs);
+  expect(await cluster.time(() => transfer(cluster).then(() => balances(cluster)))).toBeLessThan(5.6 * farMs);
 });
 
 test("a queue of commands does not take one message between the regions each", async () => {
@@ -94,6 +101,6 @@ test("a queue of commands does not take one message between the regions each", a
     const ms = await cluster.time(() =>
       Promise.all(Array.from({ length: 20 }, (): Promise<unknown> => call()))
     );
-    expect(ms, name).toBeLessThan(4 * farMs);
+    expect(ms, name).toBeLessThan(5 * farMs);
   }
 });

@@ -8,6 +8,7 @@ import { defaultLimits } from "../../../core/limits.ts";
 import type { Attempt } from "../../../core/multi_group.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import type { Message } from "../../../services/commit/notes.ts";
+import { Pacer } from "../../../services/commit/pacer.ts";
 import { Proposer, type ProposerOptions } from "../../../services/commit/proposer.ts";
 import { headerBytes, parkingService } from "../../../services/machines/command.ts";
 import { IdleOrderer } from "../../harness/idle_orderer.ts";
@@ -41,8 +42,10 @@ function setUp() {
     lanes: () => lanesOf(parsed, 1),
     clock: () => ({ mono: state.nowMs, stamp: 0 }),
   };
+  const orderer = Object.assign(new IdleOrderer(1, { ...parsed, groups }, 1), { multiGroup });
   const proposer = new Proposer({
-    orderer: Object.assign(new IdleOrderer(1, { ...parsed, groups }, 1), { multiGroup }),
+    orderer,
+    pacer: new Pacer({ orderer, after: timers.after, underWay: () => proposer.underWay }),
     courier: { send: (_: number, message: Message) => state.sent.push(message), flush() {} },
     after: timers.after,
     localState: (group: GroupId) => ({
@@ -63,6 +66,7 @@ function setUp() {
         what: () => "test",
         service: 1,
         timeoutMs,
+        prepares: false,
         parts: new Map(groups.map((group) => [group, new Uint8Array(bytes)])),
       }),
     missAll() {
@@ -170,8 +174,8 @@ test("a route sends less while timestamps are missed, holds up no other, and rec
   const node = setUp();
   const send = (count: number, groups = [1, 2]) =>
     Array.from({ length: count }, () => {
-      const end = node.propose(groups);
       node.nowMs += 5;
+      const end = node.propose(groups);
       node.tick();
       return end;
     });
@@ -220,7 +224,14 @@ test("a full disk refuses only those commands of a batch that need space", () =>
   const freeing = new Uint8Array(headerBytes).fill(parkingService, 0, 1);
   for (const [request, payload] of [new Uint8Array(headerBytes), freeing].entries()) {
     const parts = new Map([[1, payload], [2, payload]]);
-    node.proposer.propose({ request, what: () => "test", service: 1, timeoutMs: Infinity, parts });
+    node.proposer.propose({
+      request,
+      what: () => "test",
+      service: 1,
+      timeoutMs: Infinity,
+      prepares: false,
+      parts,
+    });
   }
   const full = new CarillonError("disk-full", "Cannot order a command");
   node.tick();

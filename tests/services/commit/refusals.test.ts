@@ -1,25 +1,27 @@
 /** Which writes a healthy region refuses, and from when, while commands with a lost region are parked there. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
-import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { orderParts } from "../../../services/call/order.ts";
+import { outageMs } from "../../../services/call/outages.ts";
 import { blockedMs } from "../../../services/commit/stalls.ts";
 import { kvService } from "../../../services/machines/command.ts";
 import { encodeReadLock } from "../../../services/machines/kv/command.ts";
+import { arbiters, withArbiters } from "../../harness/arbiter.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { slow } from "../../harness/slow.ts";
 
-/** n1, n2 and n3 order the keys that begin with a, b and c. n2 has just failed. */
+/** n1, n2 and n3 order the keys that begin with a, b and c. n2 has just failed, after the arbiter. */
 async function withLostRegion(): Promise<Cluster> {
   const names = ["n1", "n2", "n3"];
   const groups = [{ to: "b" }, { from: "b", to: "c" }, { from: "c" }].map((range, index) => (
     { name: "abc"[index]!, acceptors: [names[index]!], learners: names, keys: [range] }
   ));
-  const topology = withMeta(parseTopology({ nodes: names.map((name) => ({ name })), groups }));
+  const topology = withArbiters(parseTopology({ nodes: names.map((name) => ({ name })), groups }));
   const cluster = await Cluster.start(topology, { delayMs: () => 20 });
   await cluster.sleep(4_000);
   await cluster.at(1).txn().put("a", "").put("b", "").put("c", "").commit();
-  await cluster.sleep(500);
+  cluster.kill(...arbiters);
+  await cluster.sleep(2 * outageMs);
   cluster.isolate([2]);
   return cluster;
 }

@@ -8,7 +8,7 @@ import { Resolver, type ResolverOptions } from "../../../services/commit/resolve
 import { encodeNote, type Note } from "../../../services/commit/vote_notes.ts";
 import type { VoteStatus } from "../../../services/commit/votes.ts";
 import { headerBytes, txnService } from "../../../services/machines/command.ts";
-import { readResolve } from "../../../services/machines/parking/command.ts";
+import { readResolve, type Resolve } from "../../../services/machines/parking/command.ts";
 import { nameOf, type Parked, readParked } from "../../../services/machines/parking/parked.ts";
 import type { MultiGroupId } from "../../../services/machines/parking/parking.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
@@ -60,8 +60,15 @@ async function setUp(
   const resolver = new Resolver({
     orderer: node,
     after,
-    replicas: { ofUsers: [replica], replicaOf: (group: number) => group === 1 ? replica : undefined },
+    replicas: {
+      arbiter: null,
+      ofUsers: [replica],
+      replicaOf: (group: number) => group === 1 ? replica : undefined,
+    },
     commitsKept: 1,
+    courier: { tell() {}, flush() {} },
+    pacer: {},
+    demand: { has: () => false },
   } as unknown as ResolverOptions);
   /** Resolves to the decision on `later`. */
   const hear = async (group: number, command: MultiGroupId, status: VoteStatus) => {
@@ -131,7 +138,7 @@ test("in a slow group, a replica repeats overdue decisions together, and none of
   const hear = await setUp({
     coordinatorOf: () => 1,
     propose(_group, payload) {
-      const { decisions } = readResolve(new Reader().reset(payload, headerBytes))!;
+      const { decisions } = readResolve(new Reader().reset(payload, headerBytes)) as Resolve;
       proposals.push({ atMs: nowMs, majors: decisions.map(({ position }) => position.major) });
     },
   }, (ms, tick) => {

@@ -7,7 +7,7 @@ import type { LocalVotes } from "../../../services/commit/local_votes.ts";
 import { blockedMs, Stalls } from "../../../services/commit/stalls.ts";
 import { absent, unknown, type VoteStatus } from "../../../services/commit/votes.ts";
 import { stamp, txnService } from "../../../services/machines/command.ts";
-import { nameOf, readParked } from "../../../services/machines/parking/parked.ts";
+import { link, nameOf, readParked } from "../../../services/machines/parking/parked.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
 import type { Replica } from "../../../services/replica/replica.ts";
 
@@ -19,6 +19,7 @@ function blamed(ageMs: number, leaderless: readonly GroupId[]): readonly GroupId
   const parked = readParked({ ...command, isShared: false, isDelegated: true }, null, new Reader())!;
   const parking = {
     find: () => parked,
+    congest() {},
     block: (_: unknown, groups: GroupId[] | null) => parked.blockedBy = groups,
   };
   const replicaOf = (home: GroupId) => ({ home, parking }) as unknown as Replica;
@@ -49,7 +50,7 @@ test("behind a blocked command, a group is blamed only once its own vote is over
     return readParked({ ...command, isShared: false, isDelegated: true }, null, new Reader())!;
   };
   const parked = parkedWith(3);
-  parked.waitsFor.add(Object.assign(parkedWith(2), { blockedBy: [2] }));
+  link(Object.assign(parkedWith(2), { blockedBy: [2] }), parked);
   const parking = { block: (_: unknown, groups: GroupId[] | null) => parked.blockedBy = groups };
   const replica = { home: 1, applied: start, parking } as unknown as Replica;
   const local = { isLeaderless: () => false, healthy: () => undefined };
@@ -66,7 +67,10 @@ test("behind a blocked command, a group is blamed only once its own vote is over
 test("a group whose old vote is dropped gets time to respond again", () => {
   const command = { position: start, origin: 7, participants: [1, 2, 3], bytes };
   const parked = readParked({ ...command, isShared: false, isDelegated: true }, null, new Reader())!;
-  const parking = { block: (_: unknown, groups: GroupId[] | null) => parked.blockedBy = groups };
+  const parking = {
+    congest() {},
+    block: (_: unknown, groups: GroupId[] | null) => parked.blockedBy = groups,
+  };
   const local = {
     isLeaderless: () => false,
     isRemoved: () => false,

@@ -1,4 +1,4 @@
-/** A wide command that queues behind a transaction with a lost region is withdrawn, so that its other keys stay available. */
+/** A wide command that queues behind a blocked transaction is withdrawn, so that its other keys stay available. */
 import { expect, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
@@ -6,9 +6,12 @@ import { voteStatusOf } from "../../../services/commit/votes.ts";
 import { kvService } from "../../../services/machines/command.ts";
 import { isMisrouted, type Parked } from "../../../services/machines/parking/parked.ts";
 import { opHandOver } from "../../../services/machines/kv/moves.ts";
+import { baseLevel } from "../../../services/call/levels/command_levels.ts";
 import type { Services } from "../../../services/services.ts";
 import { before } from "../../edge/cluster/lagging.ts";
+import { arbiters, withArbiters } from "../../harness/arbiter.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
+import { atLevel, levels } from "../../harness/held.ts";
 import { reaching } from "../../harness/marks.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";
 import { slow } from "../../harness/slow.ts";
@@ -16,18 +19,18 @@ import { slow } from "../../harness/slow.ts";
 const outcomeOf = (call: Promise<unknown>): Promise<string> =>
   call.then(() => "done", ({ code, outcome }) => `${code} ${outcome}`);
 
-/** n1, n2 and n3 order the keys that begin with a, b and c. n2 has failed during a transaction on `a/held`. */
+/** n1, n2 and n3 order the keys that begin with a, b and c. n2 and the arbiter have failed during a transaction on `a/held`. */
 async function withLostRegion(options: ClusterOptions = {}): Promise<{ cluster: Cluster; heal: () => void }> {
   const names = ["n1", "n2", "n3"];
   const groups = [{ to: "b" }, { from: "b", to: "c" }, { from: "c" }].map((range, index) => (
     { name: "abc"[index]!, acceptors: [names[index]!], learners: names, keys: [range] }
   ));
-  const topology = withMeta(parseTopology({ nodes: names.map((name) => ({ name })), groups }));
+  const topology = withArbiters(parseTopology({ nodes: names.map((name) => ({ name })), groups }));
   const cluster = await Cluster.start(topology, { delayMs: () => 20, ...options });
   await cluster.sleep(4_000);
   await cluster.at(1).txn().put("a/kept", "old").put("b", "").put("c/kept", "old").commit();
   await cluster.sleep(500);
-  const heal = cluster.isolate([2]);
+  const heal = cluster.isolate([2, ...arbiters]);
   void outcomeOf(cluster.at(1).txn().put("a/held", "").put("b", "").commit());
   await cluster.sleep(200);
   return { cluster, heal };
@@ -124,13 +127,14 @@ slow.test("a transaction waits for the head of its queues only if it has a range
 
 test("only a part that has read nothing is aborted without the other votes", () => {
   const kinds = ["moved", "gone", "refused", "stale"].filter((kind) =>
-    isMisrouted({ waitsFor: new Set(), vote: { isYes: false, result: { kind } } } as Parked)
+    isMisrouted({ waitsFor: new Set(), vote: { isYes: false, result: { kind } } } as unknown as Parked)
   );
   expect(kinds).toEqual(["moved", "gone"]);
 });
 
 /** Group b is lost just before group a hands "a/" over to group c. `send` runs in between. */
 async function expectMoveToEnd(
+  level: number,
   send: (node: Services, cluster: Cluster, handOver: () => void) => Promise<void>,
 ) {
   const names = ["n1", "n2", "n3"];
@@ -138,7 +142,7 @@ async function expectMoveToEnd(
     { name: "abc"[index]!, acceptors: index === 1 ? ["n2"] : names, learners: names, keys: [range] }
   ));
   const topology = withMeta(parseTopology({ nodes: names.map((name) => ({ name })), groups }));
-  await using cluster = await Cluster.start(topology, { delayMs: () => 20 });
+  await using cluster = await Cluster.start(topology, { delayMs: () => 20, ...atLevel(level) });
   await cluster.sleep(4_000);
   const { kv, txn } = cluster.at(1);
   await txn().put("a/held", "old").put("b", "old").put("c", "old").commit();
@@ -155,23 +159,26 @@ async function expectMoveToEnd(
   return Object.fromEntries((await kv.scan()).entries.map((entry) => [entry.key, entry.text()]));
 }
 
-slow.test(
-  "transactions that follow a hand-over do not stall the move",
-  reaching(["commit: a part on moved data is given up"], async () => {
-    const values = await expectMoveToEnd(({ txn }, _, handOver) => {
-      // Their timestamps are in the future, so the hand-over precedes them.
-      for (let i = 0; i < 8; i++) void outcomeOf(txn().put("a/held", "new").put("b", "new").commit());
-      return Promise.resolve(handOver());
-    });
-    expect(values["a/held"]).toBe(values.b!);
-  }),
-);
+for (const level of levels) {
+  slow.test(
+    `transactions that follow a hand-over do not stall the move (level ${level})`,
+    reaching(["commit: a part on moved data is given up"], async () => {
+      const values = await expectMoveToEnd(level, ({ txn }, _, handOver) => {
+        // Their timestamps are in the future, so the hand-over precedes them.
+        for (let i = 0; i < 8; i++) void outcomeOf(txn().put("a/held", "new").put("b", "new").commit());
+        return Promise.resolve(handOver());
+      });
+      expect(values["a/held"]).toBe(values.b!);
+    }),
+  );
+}
 
-slow.test.each(["a2", "c"])(
-  "nor does one that queues behind a blocked key (it also writes %s)",
-  async (key) => {
+// A move needs the configuration group, so the key stays blocked only during a hold.
+slow.test.each(levels.flatMap((level) => [["a2", level], ["c", level]] as const))(
+  "nor does one that queues behind a blocked key (it also writes %s, level %d)",
+  async (key, level) => {
     let outcome: Promise<string> | undefined;
-    const values = await expectMoveToEnd(async ({ txn }, cluster, handOver) => {
+    const values = await expectMoveToEnd(level, async ({ txn }, cluster, handOver) => {
       void outcomeOf(txn().put("a1", "").put("b", "").commit());
       await cluster.sleep(200);
       handOver();
@@ -186,22 +193,20 @@ slow.test.each(["a2", "c"])(
       const { predecessors } = voteStatusOf(parking, applied, later!, 3);
       expect(predecessors!.map(({ name }) => name)).toContain(blocked!.name);
     });
-    expect([await outcome, values["a/held"], values[key] === "new"]).toEqual([
-      "no-quorum none",
-      "old",
-      false,
-    ]);
+    expect([await outcome, values["a/held"], values[key] === "new"]).toEqual(
+      level === baseLevel ? ["no-quorum none", "old", false] : ["done", "new", true],
+    );
   },
 );
 
 for (const afterMs of [0, 500, 1_200]) {
   slow.test(`a range deletion ${afterMs} ms into an outage blocks no other key of a healthy region`, async () => {
-    await using cluster = await startRegional({ delayMs: () => 20 });
+    await using cluster = await startRegional({ delayMs: () => 20, hasArbiters: true });
     const { kv, txn } = cluster.at("eu1");
     const write = () => txn().put("eu/cache/shared", "").put("us/k", "").commit();
     await write();
     await cluster.sleep(500);
-    cluster.kill("us1");
+    cluster.kill("us1", ...arbiters);
     void outcomeOf(write());
     await cluster.sleep(afterMs + 100);
     expect(await outcomeOf(kv.deleteRange({ prefix: "eu/cache/" }))).toBe("no-quorum none");

@@ -5,9 +5,9 @@ import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import type { Carillon, Largest, Usage } from "../../../mod.ts";
 import { keysPerStep } from "../../../services/call/quotas/measure.ts";
-import { parkingService } from "../../../services/machines/command.ts";
 import { nodesIn } from "../../edge/cluster/regional.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { hasOutcome } from "../../harness/outcomes.ts";
 
 const one = withMeta(parseTopology({ nodes: [{ name: "n1" }] }));
 const keysOf = ({ prefixes }: Largest): string[] => prefixes.map(({ prefix, keys }) => `${prefix} ${keys}`);
@@ -166,7 +166,7 @@ test("usage includes a multi-group write that is acknowledged, and still parked"
     const { orderer } = cluster.at(id).context;
     const propose = orderer.propose.bind(orderer);
     spyOn(orderer, "propose").mockImplementation((group, bytes, ...rest) =>
-      bytes[0] === parkingService
+      hasOutcome(bytes)
         ? void held.push(() => propose(group, bytes, ...rest))
         : propose(group, bytes, ...rest)
     );

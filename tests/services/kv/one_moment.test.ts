@@ -94,6 +94,8 @@ slow.test.each([3, 4])("getMany at n%d never shows part of a transaction", async
       // A missing key has no version that would show the transaction.
       const [from, to] = round % 2 === 0 ? ["a2", "z4"] : ["z4", "a2"];
       await cluster.node(1).txn().delete(from).put(to, { json: 100 }).commit();
+      // Otherwise every read would wait for the same transaction in both groups.
+      await cluster.sleep(round * 23 % 100);
     }
   })();
   const sums = async (live: boolean): Promise<number[]> => {

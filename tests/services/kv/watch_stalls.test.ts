@@ -1,6 +1,7 @@
 /** A stream that waits for an unavailable group tells its reader which group, and for which key. */
 import { expect } from "bun:test";
 import type { Carillon, Stall, WatchRange } from "../../../services/api.ts";
+import { arbiters } from "../../harness/arbiter.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { Started } from "../../harness/program.ts";
 import { slow } from "../../harness/slow.ts";
@@ -10,9 +11,9 @@ import { onVirtualTime } from "../../harness/virtual_time.ts";
 
 onVirtualTime();
 
-/** Loses c while a transaction with a is undecided. The returned function brings it back. */
+/** Loses c and the arbiter while a transaction with a is undecided. The returned function brings it back. */
 async function block(cluster: Cluster): Promise<() => void> {
-  const heal = cluster.isolate(["c"]);
+  const heal = cluster.isolate(["c", ...arbiters]);
   cluster.node("a").txn().put("a/hidden", "").put("a/w/k", "").put("c/k", "").commit().catch(() => {});
   await cluster.sleep(200);
   await cluster.node("a").kv.put("a/w/later", "");
@@ -29,7 +30,7 @@ function follow({ kv }: Carillon, range: WatchRange, after?: string) {
 }
 
 slow.test("a watch names the blocked key of its range and the missing group, until that is back", async () => {
-  await using cluster = await startThreeRegions("a");
+  await using cluster = await startThreeRegions("a", { hasArbiters: true });
   const handles = [
     cluster.node("a"),
     cluster.node("b"),
@@ -62,7 +63,7 @@ slow.test("a watch names the blocked key of its range and the missing group, unt
 });
 
 slow.test("a group is not named for the time that a watch has waited for another", async () => {
-  await using cluster = await startThreeRegions("a");
+  await using cluster = await startThreeRegions("a", { hasArbiters: true });
   const { causes, keys } = follow(cluster.node("a"), { start: "a/w/", end: "c" });
   await cluster.sleep(1_000);
   const healC = await block(cluster);
@@ -87,7 +88,7 @@ slow.test("a watch that waits for a lost group of its own names no key", async (
 });
 
 slow.test("over HTTP only a request with `stalls` gets the event, and the CLI prints it to stderr", async () => {
-  await using cluster = await startThreeRegions("a");
+  await using cluster = await startThreeRegions("a", { hasArbiters: true });
   const read = async (query: string, accept: string): Promise<{ text: string }> => {
     const { body } = await fetch(`${cluster.url("b")}/v1/watch?prefix=a/w/${query}`, { headers: { accept } });
     const seen = { text: "" };
@@ -117,7 +118,7 @@ slow.test("over HTTP only a request with `stalls` gets the event, and the CLI pr
 });
 
 slow.test("a listener names the group for which a message waits", async () => {
-  await using cluster = await startThreeRegions("a");
+  await using cluster = await startThreeRegions("a", { hasArbiters: true });
   const groups = ["a", "b"].map((node) => {
     const named = new Set<string>();
     (async () => {
@@ -129,7 +130,7 @@ slow.test("a listener names the group for which a message waits", async () => {
   });
   await cluster.node("a").multicast(["a", "c"], "decided");
   await cluster.sleep(200);
-  cluster.isolate(["c"]);
+  cluster.isolate(["c", ...arbiters]);
   cluster.node("a").multicast(["a", "c"], "undecided").catch(() => {});
   await cluster.sleep(4_000);
   expect(groups.map((named) => [...named])).toEqual([["c"], ["c"]]);

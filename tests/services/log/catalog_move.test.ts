@@ -106,18 +106,23 @@ for (const copied of [0, 500, 1_100]) {
   });
 }
 
-test("a deletion that is repeated after the move spares the log that has the name now", async () => {
-  const { a, b, move } = cluster();
-  await a.log("l").create();
-  await a.log("l").delete({ idempotencyKey: "once" });
-  await a.log("l").create();
-  await move();
-  expect(await b.log("l").delete({ idempotencyKey: "once" })).toMatchObject({
-    existed: true,
-    replayed: true,
-  });
-  expect(await a.log("l").info()).toMatchObject({ generation: 1 });
-});
+test.each([true, false])(
+  "a deletion that is repeated after the move spares the log that has the name now (keys copied: %p)",
+  async (areCopied) => {
+    const { a, b, move } = cluster();
+    await a.log("l").create();
+    await a.log("l").delete({ idempotencyKey: "once" });
+    await a.log("l").create();
+    await move();
+    // A move before 0.3.0 left the idempotency records behind.
+    for (const node of areCopied ? [] : [a, b]) replicaOf(node, metaId).idempotency.find = () => [];
+    expect(await b.log("l").delete({ idempotencyKey: "once" })).toMatchObject({
+      existed: true,
+      replayed: true,
+    });
+    expect(await a.log("l").info()).toMatchObject({ generation: 1 });
+  },
+);
 
 test("an existing log is used, created again, changed and trimmed without the cluster's own group", async () => {
   const { a, b, move, sequencer } = cluster();

@@ -212,6 +212,44 @@ test("a stream fails rather than deliver a duplicate once the record of duplicat
   await evicting.close();
 });
 
+function evictingNode(retainedMessages: number) {
+  const { sequencer, timers } = cluster({ nodes: 1 });
+  const limits = { idempotencyKeys: 1, retainedMessages };
+  const node = createServices(sequencer.node(1, 2), { after: timers.after, encodeCbor, decodeCbor, limits });
+  const sendTwice = async (key: number): Promise<void> => {
+    for (const _ of [1, 2]) await node.multicast(["main"], `keyed ${key}`, { idempotencyKey: `${key}` });
+  };
+  return { node, sendTwice };
+}
+
+test.each([3, 100])(
+  "a stream from the start that has emitted nothing begins after %d later evictions",
+  async (keys) => {
+    const { node, sendTwice } = evictingNode(1);
+    const stream = node.deliveries(["main"], { after: "start" });
+    await sendTwice(0);
+    await node.multicast(["main"], "evicted, without a key");
+    for (let key = 1; key <= keys; key++) await sendTwice(key);
+    await node.multicast(["main"], "retained");
+    expect((await take(stream)).map(shown)).toEqual([`keyed ${keys}@main`, "retained@main", "caught-up"]);
+    await node.close();
+  },
+);
+
+test("a stream from the start that skips evicted messages does not make another stream skip them", async () => {
+  const { node, sendTwice } = evictingNode(10);
+  const first = node.deliveries(["main"], { after: "start" })[Symbol.asyncIterator]();
+  await sendTwice(0);
+  const sent = [];
+  for (let at = 0; at < 300; at++) sent.push(await node.multicast(["main"], `${at}`));
+  for (const key of [1, 2, 3]) await sendTwice(key);
+  while ((await first.next()).value.kind !== "caught-up");
+  const waiting = first.next();
+  const second = node.deliveries(["main"], { after: sent[200]!.position });
+  expect((await take(second, 2)).map(shown)).toEqual(["201@main", "202@main"]);
+  await Promise.allSettled([node.close(), waiting]);
+});
+
 test("a stream resumes behind any position and misses nothing", async () => {
   const { services: [a], sequencer } = cluster({ nodes: 1, topology: twoGroups });
   for (let n = 0; n < 30; n++) await a!.multicast([n % 2 ? "eu" : "us"], `${n}`);

@@ -1,6 +1,6 @@
 /** The oracle of atomicity fails a run as soon as one group ends a command differently from another. */
 import { expect, spyOn } from "bun:test";
-import { Parking } from "../../../services/machines/parking/parking.ts";
+import { Proposals } from "../../../services/commit/proposals.ts";
 import { Decider } from "../../../services/replica/legacy/decider.ts";
 import { slow } from "../../harness/slow.ts";
 import { drawPlan } from "../plan.ts";
@@ -9,11 +9,12 @@ import { runPlan } from "../run.ts";
 const split = { check: "atomicity", message: expect.stringContaining("has ended it without effect") };
 
 slow.test("a group that aborts a voted command alone is a violation", async () => {
-  const { decide } = Parking.prototype;
-  using _ = spyOn(Parking.prototype, "decide").mockImplementation(
-    function (this: Parking, parked, commits, isVoid) {
+  const { add } = Proposals.prototype;
+  using _ = spyOn(Proposals.prototype, "add").mockImplementation(
+    function (this: Proposals, replica, parked, isPaced) {
       const hasFirstKeys = parked.claims.some(({ from }) => from < "km");
-      decide.call(this, parked, commits && hasFirstKeys, isVoid);
+      if (parked.action?.kind === "end" && !hasFirstKeys) parked.action = { kind: "end", ending: "abort" };
+      add.call(this, replica, parked, isPaced);
     },
   );
   const { failure } = await runPlan(drawPlan(1, { only: ["groups", "transfers"] }));

@@ -22,6 +22,8 @@ interface Command {
   hasWaited: boolean;
   /** The first replica that has ended it. */
   first: { readonly who: string; readonly isApplied: boolean } | null;
+  /** If its groups prepare it: whether each has committed it, by the first replica that has ended it. */
+  readonly commits: Map<GroupId, boolean>;
 }
 
 export class Atomicity {
@@ -68,7 +70,21 @@ export class Atomicity {
       if (why !== "left") return;
       const kept = parking.commits.get(parked.name);
       this.#end(command, who, kept !== undefined && kept.isAbort !== true);
+      if (parked.prepares) this.#compareIntact(command, home, parked.outcome === "commit");
     });
+  }
+
+  /** Whatever another participant or the arbiter has lost, the groups that have lost nothing must agree. */
+  #compareIntact({ name, commits }: Command, home: GroupId, hasCommitted: boolean): void {
+    const { losses, loop } = this.#world;
+    if (losses.isStruck(home)) return;
+    if (!commits.has(home)) commits.set(home, hasCommitted);
+    for (const [group, other] of commits) {
+      if (other === hasCommitted || losses.isStruck(group)) continue;
+      const [yes, no] = hasCommitted ? [home, group] : [group, home];
+      const split = `group ${yes} has committed the command ${name}, and group ${no} has not`;
+      loop.fail(new Violation("atomicity", `${split}, although no loss has struck either`));
+    }
   }
 
   /** The machine does not tell these from transactions of one group, on which the replicas must agree too. */
@@ -89,7 +105,7 @@ export class Atomicity {
 
   #receive(name: string, group: GroupId, participants: readonly GroupId[]): Command {
     const command = this.#commands.get(name) ??
-      { name, received: new Set(), participants, hasWaited: false, first: null };
+      { name, received: new Set(), participants, hasWaited: false, first: null, commits: new Map() };
     this.#commands.set(name, command);
     command.received.add(group);
     return command;

@@ -5,8 +5,10 @@
 import type { GroupId, Millis, NodeId } from "../../../core/ids.ts";
 import { type GroupSpec, metaId } from "../../../core/topology.ts";
 import type { CallSettings } from "../../../edge/client/call.ts";
+import { currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { kvOperations } from "../../../services/operations/kv.ts";
 import type { Api } from "../fronts.ts";
+import type { Machine } from "../machine.ts";
 import type { World } from "../world.ts";
 import { Disturbances } from "./disturbances.ts";
 import { Roles } from "./roles.ts";
@@ -17,7 +19,21 @@ export interface Scope {
   readonly nodes?: readonly NodeId[] | undefined;
   /** The key, if the call is one operation on it. Any other call may wait for every group. */
   readonly key?: string | undefined;
+  /** For a call that is more than that, if its workload can tell. */
+  readonly needs?: Needs | undefined;
 }
+
+/** All groups and keys that a call addresses. */
+export interface Needs {
+  readonly groups: readonly GroupId[];
+  readonly keys: readonly string[];
+}
+
+/** By then, the commands from before the end of an upgrade are over. Votes alone decide those. */
+const upgradeMs: Millis = 1_500;
+
+/** A deaf peer may send heartbeats for a second, and then its link must be quiet for 1.5 s: see link/on_demand.ts. */
+const noticeMs: Millis = 2_500;
 
 /** No workload names these keys in a multi-group command, which would make their calls wait for its other groups. */
 const unsharedKeys = /^[a-z]-(piped-|once-|[rd]\d+-)/;
@@ -26,6 +42,8 @@ export class Availability {
   readonly disturbances: Disturbances;
   readonly #world: World;
   #roles: Roles | null = null;
+  /** Since when all nodes have had the current command level. */
+  #upgradedAt: Millis = Infinity;
 
   constructor(world: World) {
     this.#world = world;
@@ -40,6 +58,48 @@ export class Availability {
     );
     this.#roles ??= new Roles(plan.founding ?? plan.topology);
     this.#roles.observe(topologies, isChanging, loop.queue.now);
+    const isUpgraded = ({ id, incarnation }: Machine): boolean =>
+      this.#world.members.isAbsent(id) || incarnation?.services?.commandLevel() === currentLevel;
+    if (this.#upgradedAt === Infinity && machines.values().every(isUpgraded)) {
+      this.#upgradedAt = loop.queue.now;
+    }
+  }
+
+  /**
+   * Whether the arbiter ends the commands that could make the call wait for other groups than its own. It must have had its
+   * quorum since the present faults began, or their groups may have renounced it. A recovery can exclude it too.
+   */
+  isArbitrated(scope: Scope): boolean {
+    const { plan: { unvotedUntil, topology: { groups, order } }, losses } = this.#world;
+    if ((scope.needs ?? scope.key) === undefined || scope.nodes === undefined || losses.any) return false;
+    if (unvotedUntil > 0 || order.merge !== "ts" || groups.some(({ spans }) => spans.length > 0)) {
+      return false;
+    }
+    const since = this.disturbances.beganBy(scope.calledAt);
+    return this.#upgradedAt + upgradeMs <= since &&
+      this.#isServed(scope.nodes, this.#roles!.specsSince(since).get(metaId) ?? [], since);
+  }
+
+  /** Whether the call's own keys are moving, or the roles in their groups. */
+  isChanging(scope: Scope): boolean {
+    const { calledAt, key, needs } = scope;
+    const isMoving = (one: string): boolean => this.#roles!.groupsOf(one, calledAt).length > 1;
+    return (needs?.keys ?? [key!]).some(isMoving) || this.#ownSpecsOf(scope).some(({ length }) => length > 1);
+  }
+
+  /**
+   * Whether the call may have been sent to one of these replicas before its node could notice their loss. If it is a write,
+   * its outcome is then unknown. The parts of a multi-group command are sent again instead.
+   */
+  mayBeForwardedTo(replicas: readonly NodeId[], scope: Scope): boolean {
+    const { calledAt, needs } = scope;
+    if ((needs?.groups.length ?? 1) > 1 || calledAt > this.disturbances.beganBy(calledAt) + noticeMs) {
+      return false;
+    }
+    return this.#ownSpecsOf(scope).flat().some(({ learners }) =>
+      learners.some((node) => replicas.includes(node)) &&
+      this.#addressed(scope).some((node) => !learners.includes(node))
+    );
   }
 
   /** Whether the call needs only the groups that have its key. Groups wait for each other if they are merged or lack commit votes. */
@@ -68,16 +128,10 @@ export class Availability {
 
   /** Whether its node was disturbed, or had no undisturbed quorum and replica of one of its groups. */
   lacksQuorum(scope: Scope): boolean {
-    const isIntact = (nodes: readonly NodeId[]): boolean =>
-      !this.disturbances.some(nodes, ({ until }) => scope.calledAt <= until);
-    if (isIntact([...this.#world.machines.keys()])) return false;
-    if (scope.nodes === undefined || !scope.nodes.every((node) => isIntact([node]))) return true;
-    const serves = (node: NodeId, { acceptors, learners, q1, q2 }: GroupSpec): boolean =>
-      (learners.includes(node) ? [node] : learners).some((replica) =>
-        subsets(acceptors, Math.max(q1, q2)).some((quorum) => isIntact([node, replica, ...quorum]))
-      );
-    const specs = this.#specsOf(scope).flat();
-    return !scope.nodes.every((node) => specs.every((spec) => serves(node, spec)));
+    if (this.#isIntact([...this.#world.machines.keys()], scope.calledAt)) return false;
+    if (scope.nodes === undefined) return true;
+    const specs = this.isArbitrated(scope) ? this.#ownSpecsOf(scope) : this.#specsOf(scope);
+    return !this.#isServed(scope.nodes, specs.flat(), scope.calledAt);
   }
 
   /** Whether a node that may take part has lately failed or returned, or is slow. One that stays silent does not count. */
@@ -94,15 +148,34 @@ export class Availability {
     );
   }
 
+  #isIntact(nodes: readonly NodeId[], since: Millis): boolean {
+    return !this.disturbances.some(nodes, ({ until }) => since <= until);
+  }
+
+  #isServed(nodes: readonly NodeId[], specs: readonly GroupSpec[], since: Millis): boolean {
+    const serves = (node: NodeId, { acceptors, learners, q1, q2 }: GroupSpec): boolean =>
+      (learners.includes(node) ? [node] : learners).some((replica) =>
+        subsets(acceptors, Math.max(q1, q2)).some((quorum) =>
+          this.#isIntact([node, replica, ...quorum], since)
+        )
+      );
+    return nodes.every((node) => this.#isIntact([node], since) && specs.every((spec) => serves(node, spec)));
+  }
+
   #addressed({ nodes }: Scope): readonly NodeId[] {
     return nodes ?? [...this.#world.machines.keys()];
   }
 
   #specsOf(scope: Scope): GroupSpec[][] {
-    const all = this.#roles!.specsSince(scope.calledAt);
-    if (!this.isLocal(scope)) return [...all.values()];
-    const groups = this.#roles!.groupsOf(scope.key!, scope.calledAt);
-    const specs = groups.map((group) => all.get(group));
+    return this.isLocal(scope)
+      ? this.#ownSpecsOf(scope)
+      : [...this.#roles!.specsSince(scope.calledAt).values()];
+  }
+
+  #ownSpecsOf({ calledAt, key, needs = { groups: [], keys: [key!] } }: Scope): GroupSpec[][] {
+    const all = this.#roles!.specsSince(calledAt);
+    const owners = needs.keys.flatMap((one) => this.#roles!.groupsOf(one, calledAt));
+    const specs = Array.from(new Set([...needs.groups, ...owners]), (group) => all.get(group));
     // The configuration group orders the steps of a change.
     return [...specs, ...specs.flat().length > 1 ? [all.get(metaId)] : []].filter((some) =>
       some !== undefined

@@ -62,6 +62,14 @@ export class Disturbances {
     return Math.max(...[...this.#all.values()].map(({ lastAt }) => lastAt));
   }
 
+  /** When the oldest disturbance began that a call of this time meets; that time itself if none is older. */
+  beganBy(calledAt: Millis): Millis {
+    return Math.min(
+      calledAt,
+      ...this.#all.values().filter(({ until }) => calledAt <= until).map(({ since }) => since),
+    );
+  }
+
   /** Whether this holds for one of the nodes, or for a path between two. */
   some(nodes: readonly NodeId[], holds: (disturbance: Disturbance) => boolean): boolean {
     return nodes.some((a) => nodes.some((b) => a <= b && holds(this.of(a, b))));

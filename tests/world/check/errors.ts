@@ -16,6 +16,7 @@ import { type Cause, Causes } from "./causes.ts";
 import { settleMs } from "./disturbances.ts";
 import { type Code, type Expected, type Facts, factsOf, type Failure, isExpected } from "./facts.ts";
 import { reportsLoweredLimit } from "./limits.ts";
+import { LostRegion } from "./lost_region.ts";
 
 export { type Code, type Expected, isExpected };
 
@@ -35,6 +36,7 @@ export interface Attempt extends Scope {
 /**
  * `no quorum` and `a fail-over`: see availability.ts. `an outage`: no quorum for some time.
  * `haste`: the caller has waited for less than a call may take.
+ * `a lost region`: it has waited no longer than lost_region.ts allows.
  * `a recovery`: one of its groups has lost writes, and the cluster has not settled since.
  * `an earlier change`: at any time, since the first attempt of a resend may be of any age.
  * `a lowered limit`: see limits.ts.
@@ -46,6 +48,7 @@ type Explanation =
   | "an outage"
   | "a fail-over"
   | "haste"
+  | "a lost region"
   | "lost writes"
   | "a recovery"
   | "an earlier change"
@@ -58,6 +61,7 @@ const excuseOf: Readonly<Record<Explanation, ExcuseName>> = {
   "an outage": "no-quorum",
   "a fail-over": "fail-over",
   "haste": "short-timeout",
+  "a lost region": "lost-region-pause",
   "lost writes": "lost-history",
   "a recovery": "recovery-in-progress",
   "a restart": "node-down",
@@ -89,6 +93,8 @@ const pause: readonly Explanation[] = [
 ];
 const slowness: readonly Explanation[] = [...pause, "a wrong clock", "a damaged file"];
 const delay: readonly Explanation[] = [...slowness, "a cut to the clients", "haste", "a short log"];
+/** None of these explains the failure of a call that the loss of a region must spare. */
+const ofOutages: readonly Explanation[] = ["no quorum", "an outage", "a fail-over", "a change"];
 const lostHistory: readonly Explanation[] = [
   "a lowered limit",
   "an erasure",
@@ -171,6 +177,7 @@ const lingerMs: Millis = settleMs + 1_000;
 
 export class Errors {
   readonly causes: Causes;
+  readonly lostRegion: LostRegion;
   readonly #world: World;
   readonly #backOffs = new BackOffs(() => this.#world.loop.queue.now);
   /** When an attempt of each call was last reset. */
@@ -179,6 +186,7 @@ export class Errors {
   constructor(world: World) {
     this.#world = world;
     this.causes = new Causes(world);
+    this.lostRegion = new LostRegion(world, this.causes);
   }
 
   /** Fails the run unless something explains the failure. */
@@ -205,7 +213,7 @@ export class Errors {
         `calls before healing: ${isExcusable ? "no-quorum is excusable" : "no-quorum is a violation"}`,
       );
     }
-    if (hasSucceeded && this.causes.availability.isLocal(attempt) && !this.#applies("haste", attempt)) {
+    if (hasSucceeded && this.#isLate(attempt)) {
       if (attempt.embeddedIn === undefined && this.#hasBackedOff(attempt)) return;
       this.judge(attempt, { code: "timeout", message: "it has succeeded, but too late" });
     }
@@ -230,6 +238,12 @@ export class Errors {
     };
   }
 
+  #isLate(attempt: Attempt): boolean {
+    if (this.#world.loop.queue.now - attempt.calledAt < this.lostRegion.usualMs) return false;
+    if (this.lostRegion.spares(scopeOf(attempt))) return true;
+    return this.causes.availability.isLocal(attempt) && !this.#applies("haste", attempt);
+  }
+
   /** Whether the call is fast enough without its waits after explained refusals. Each of them allows another attempt. */
   #hasBackedOff(attempt: Attempt): boolean {
     const { calledAt } = attempt;
@@ -252,6 +266,14 @@ export class Errors {
   }
 
   #fitting(attempt: Attempt, facts: Facts): readonly Explanation[] {
+    const all = this.#listed(attempt, facts);
+    if (!this.lostRegion.spares(scopeOf(attempt))) return all;
+    return all.filter((one) => !ofOutages.includes(one)).map((one) =>
+      one === "haste" ? "a lost region" : one
+    );
+  }
+
+  #listed(attempt: Attempt, facts: Facts): readonly Explanation[] {
     const { kind = "call" } = attempt;
     const table: Table = explanations[kind];
     const usual = table[facts.code] ?? [];
@@ -267,7 +289,7 @@ export class Errors {
     if (code === "in-progress" && details["idempotencyKey"] !== undefined) return ["a forwarded attempt"];
     // A replica has lost its vote, or an etcd call looks up its revision while a loss is announced.
     if (code === "internal" && kind === "history-lost") return ["lost writes"];
-    // It has the code `no-quorum` once a multi-group command has been undecided for 1.25 s, whatever has delayed it.
+    // It has the code `no-quorum` once a multi-group command has been undecided for 1.25 s (3.5 s with an arbiter), whatever has delayed it.
     if (kind === "blocked") return this.#mayBeBlocked(attempt, details["groups"]) ? slowness : [];
     return (kind && byReason[kind]) ?? [];
   }
@@ -293,7 +315,7 @@ export class Errors {
   #applies(explanation: Explanation, attempt: Attempt): boolean {
     const { causes, causes: { availability } } = this;
     const { calledAt, embeddedIn } = attempt;
-    const scope = embeddedIn === undefined ? attempt : { ...attempt, nodes: [embeddedIn] };
+    const scope = scopeOf(attempt);
     const isRecent = (cause: Cause, nodes?: readonly NodeId[]): boolean =>
       calledAt <= causes.lastAt(cause, nodes) + lingerMs;
     switch (explanation) {
@@ -306,6 +328,8 @@ export class Errors {
         return availability.meetsFailOver(scope);
       case "haste":
         return this.#world.loop.queue.now - calledAt < causes.calmCallMs;
+      case "a lost region":
+        return this.#world.loop.queue.now - calledAt < this.lostRegion.allowedMs(scope, isRecent("a change"));
       case "lost writes": {
         const { dataLoss } = this.#world.faults;
         return dataLoss.mayLoseWrites &&
@@ -332,6 +356,10 @@ export class Errors {
         return isRecent(explanation, availability.nodesOf(scope));
     }
   }
+}
+
+function scopeOf(attempt: Attempt): Scope {
+  return attempt.embeddedIn === undefined ? attempt : { ...attempt, nodes: [attempt.embeddedIn] };
 }
 
 /** What all attempts of a call have in common. */

@@ -1,4 +1,4 @@
-/** Checks that moves and recoveries leave no data behind that users cannot see. */
+/** Checks that moves, recoveries and arbitrations leave no data behind that users cannot see. */
 import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { ReplicaStats } from "../../../services/services.ts";
 import { Violation } from "../../sim/oracle/violation.ts";
@@ -42,6 +42,13 @@ export async function checkCleanedUp(world: World): Promise<void> {
     }
     await world.loop.sleep(100);
   }
+}
+
+/** Resolves when no node's replica of the arbiter has a record. */
+export async function checkArbiterForgets(world: World): Promise<void> {
+  const hasRecords = (node: NodeId): boolean =>
+    world.machines.get(node)!.incarnation?.services?.context.replicas.arbiter?.machine.isBlank === false;
+  while (world.reachable().some(hasRecords)) await world.loop.sleep(retryMs);
 }
 
 /**

@@ -14,12 +14,12 @@ function draws(count: number, wishes: Wishes = {}): string[][] {
 }
 
 slow.test("seeds draw every feature, and cross the main ones", () => {
-  const all = draws(1_500);
+  const all = draws(3_000);
   const countOf = (...names: string[]): number =>
     all.filter((drawn) => names.every((name) => drawn.includes(name))).length;
   expect(featureNames.filter((name) => countOf(name) === 0)).toEqual([]);
   const main = ["regions", "leases", "key-moves", "watches", "transfers", "backups"];
-  for (const a of main) for (const b of main) expect(countOf(a, b), `${a} with ${b}`).toBeGreaterThan(25);
+  for (const a of main) for (const b of main) expect(countOf(a, b), `${a} with ${b}`).toBeGreaterThan(50);
   for (const { name, needs = [], excludes = {} } of features) {
     expect(countOf(name, ...needs), name).toBe(countOf(name));
     for (const other of Object.values(excludes).flat()) {

@@ -54,7 +54,7 @@ function aimed(fault: FaultSpec, victims: readonly NodeId[], others: readonly No
 
 function around(shape: CutShape, victims: readonly NodeId[], others: readonly NodeId[]): CutShape {
   if (typeof shape === "string") return shape;
-  if ("half" in shape) return { half: victims };
+  if ("half" in shape) return { ...shape, half: victims };
   if ("path" in shape) return { path: among(others, shape.path) };
   return { between: [victims, shape.between.find((side) => side.every((node) => others.includes(node)))!] };
 }

@@ -169,24 +169,7 @@ export const faults: readonly Feature[] = [
     "region-outage",
     0.08,
     { traits: ["region policies"], favours: ["backups"], leastMs: 4_000 },
-    (plan, prng) => {
-      const [at, half, lastsMs] = [
-        prng.range(0.1, 0.4) * plan.safetyMs,
-        prng.pick(regionsOf(plan)),
-        plan.safetyMs,
-      ];
-      if (prng.chance(0.5)) {
-        return [{
-          at,
-          kind: "cut",
-          shape: { half },
-          target: half[0]!,
-          lastsMs,
-          breaks: false,
-        }];
-      }
-      return half.map((target) => ({ at, kind: "crash", how: "power", target, downMs: lastsMs }));
-    },
+    regionOutage,
   ),
   pattern("wrong-clocks", 0.05, { leastMs: 2_500, ...peers, favours: ["durations", "skew"] }, wrongClocks),
   // All clocks are set back, and then all nodes restart.
@@ -235,6 +218,21 @@ function drawn(plan: Plan, prng: Prng, kind: TimedKind): Fault[] {
 function thinned<T>(plan: Plan, prng: Prng, all: readonly T[]): T[] {
   const share = has(plan, "storm") ? 1 : 0.6 / faults.filter(({ name }) => has(plan, name)).length;
   return prng.sample(all, Math.ceil(share * all.length));
+}
+
+/** With `lost-region`, it begins once the load is steady, and half of the regions return under that load. */
+function regionOutage(plan: Plan, prng: Prng): Fault[] {
+  const isLoaded = has(plan, "lost-region");
+  const at = prng.range(isLoaded ? 0.35 : 0.1, 0.4) * plan.safetyMs;
+  const half = prng.pick(regionsOf(plan));
+  const lastsMs = isLoaded && prng.chance(0.5) ? prng.range(500, 5_000) : plan.safetyMs;
+  const how = prng.pick(["power", "kill", "pause", "cut", "mute", "deaf"] as const);
+  if (how === "pause") return half.map((target) => ({ at, kind: "pause", target, lastsMs }));
+  if (how === "power" || how === "kill") {
+    return half.map((target) => ({ at, kind: "crash", how, target, downMs: lastsMs }));
+  }
+  const shape = how === "cut" ? { half } : { half, only: how };
+  return [{ at, kind: "cut", shape, target: half[0]!, lastsMs, breaks: false }];
 }
 
 /** One node receives everything late. If its clock is behind too, its timestamps follow only what it has received. */

@@ -100,6 +100,13 @@ test("five have local groups, and nothing but a long outage of one region", () =
   }
 });
 
+test("five lose a region under steady load, one of them with moves and one after a hold", () => {
+  for (const plans of ranges) {
+    const counts = [[], ["key-moves"], ["hold"]].map((more) => having(plans, "lost-region", ...more).length);
+    expect(counts).toEqual([5, 1, 1]);
+  }
+});
+
 test("whole hosts fail, one at a time", () => {
   for (const plans of ranges) expect(having(plans, "host-outages").length).toBeGreaterThan(1);
   const { faults, sharding } = drawPlan(1, { only: ["deployed-hosts", "host-outages"] });

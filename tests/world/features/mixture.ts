@@ -45,7 +45,7 @@ const rows: readonly Row[] = [
   [3, { with: ["one-region", "default-timers"] }],
   [2, { with: ["stretched-group", "default-timers"] }],
   [1, large(["deployed-regions", "default-timers"], ["growth", "region-loss"])],
-  [1, large(["deployed-regions"], ["growth"])],
+  [1, large(["deployed-regions", "pacing"], ["growth"])],
   [1, large(["deployed-hosts", "shards", "default-timers"], unchanged)],
   // Machines that fail for long, or together.
   [1, { only: ["deployed-hosts", "host-outages", "registers"] }],
@@ -62,6 +62,11 @@ const rows: readonly Row[] = [
   [2, calmOutage("regions", "registers")],
   [2, calmOutage("regions")],
   [1, calmOutage("large-regions", "registers")],
+  [2, { only: ["regions", "lost-region"] }],
+  [1, { only: ["large-regions", "lost-region", "pacing"] }],
+  [1, { only: ["regions", "lost-region", "key-moves", "transfers"] }],
+  [1, { only: ["regions", "lost-region", "hold", "pacing"] }],
+  [1, recovery("sales", "hold", "region-loss")],
   // What docs/reference/guarantees.md cites.
   [2, { with: ["relaxed-reads"] }],
   [2, { with: ["leases", "eager-reads"] }],
@@ -77,7 +82,7 @@ const rows: readonly Row[] = [
   [1, large(["at-step", "upgrade"], ["hosts-in-regions"])],
   [1, large(["at-step", "lost-members"], ["hosts-in-regions", "upgrade"])],
   // Recoveries from a lost quorum fail most often, so they get a third of the seeds, with those of the free draws.
-  [11, recovery("region-loss")],
+  [10, recovery("region-loss")],
   [4, recovery("region-loss", "key-moves")],
   [2, recovery("region-loss", "growth")],
   [3, recovery("closed-restore")],

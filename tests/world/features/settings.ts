@@ -159,6 +159,43 @@ export const settings: readonly Feature[] = [
     }),
   },
   {
+    // Only a quota brings it in. No disk or connection stalls, so that check/lost_region.ts can be exact.
+    name: "lost-region",
+    chance: 0,
+    traits: ["local groups", "timestamps"],
+    needs: ["sales", "region-outage", "default-timers"],
+    leastMs: 12_000,
+    apply: ({ work }, prng) => ({
+      work: { ...work, timeoutMs: 6_000 },
+      distanceMs: prng.pick([10, 40, 120]),
+    }),
+  },
+  {
+    // The upgrade of a cluster without shards, during which commands of both rules meet. See upgrade.ts.
+    name: "hold",
+    chance: 0.04,
+    traits: ["peers"],
+    excludes: {
+      "a hold is a file in the data directory": ["diskless"],
+      "it has an upgrade of its own": ["shards"],
+    },
+    apply: ({ safetyMs }, prng) => ({ upgradedAt: prng.range(0.05, 0.5) * safetyMs }),
+  },
+  {
+    // Transfers come in bursts, and steps take long enough to be logged for the longer periods of services/commit/pacer.ts.
+    name: "pacing",
+    chance: 0.15,
+    traits: ["local groups", "timestamps"],
+    needs: ["transfers"],
+    favours: ["hold", "crash", "bad-network", "region-outage"],
+    leastMs: 3_000,
+    apply: ({ disk, work }, prng) => ({
+      disk: { ...disk, syncMinMs: prng.pick([4, 7, 14]) },
+      // A turn is a whole burst.
+      work: { ...work, turns: Math.ceil(work.turns / 3) },
+    }),
+  },
+  {
     name: "default-timers",
     chance: 0.04,
     excludes: { "they set the same timers": ["fast-heartbeats"] },

@@ -21,6 +21,14 @@ const kinds: readonly Feature[] = [
     excludes: { "its listeners must know every message": ["messages"] },
   }),
   workload("transfers", 0.3, [3, 6], timed),
+  workload("sales", 0.03, [1, 1], {
+    traits: ["timestamps", "region policies"],
+    favours: ["region-outage", "region-cuts", "hold"],
+    excludes: {
+      "their listeners must know every message": ["messages", "readers"],
+      "it needs a node and one group in each region": ["growth", "shards"],
+    },
+  }),
   workload("bank", 0.05, [2, 4], { ...appendsInTransactions, favours: ["log-moves", "skew"] }),
   workload("counts", 0.12, [1, 3], timed),
   workload("ranges", 0.1, [2, 3], timed),

@@ -26,7 +26,18 @@ export interface Request {
 }
 
 /** By service number; see services/machines/command.ts. */
-const services = ["kv", "log", "multicast", "catalog", "txn", "queue", "decision", "retention", "log-move"];
+const services = [
+  "kv",
+  "log",
+  "multicast",
+  "catalog",
+  "txn",
+  "queue",
+  "decision",
+  "retention",
+  "log-move",
+  "arbiter",
+];
 const claimsShownMax = 6;
 
 export class Commands {
@@ -176,7 +187,9 @@ export class Commands {
     return [...shown, ...claims.length > claimsShownMax ? [`${claims.length} claims in all`] : []].join(", ");
   }
 
-  #stateOf({ participants, waitsFor, vote, decision, outcome, blockedBy, isVoid }: Parked): string {
+  #stateOf(parked: Parked): string {
+    const { participants, waitsFor, vote, decision, outcome, blockedBy, isVoid, prepares, stage, action } =
+      parked;
     const names = (groups: readonly number[]): string =>
       groups.map((id) => this.#timeline.nameOf(id)).join(" ");
     const [first] = waitsFor;
@@ -184,6 +197,11 @@ export class Commands {
       participants.length > 0 ? `voters ${names(participants)}` : "needs no votes",
       first && `behind ${formatPosition(first.position)}`,
       vote && `votes ${vote.isYes ? "yes" : "no"}`,
+      participants.length > 1 && !prepares && "votes alone decide",
+      stage.result && `is prepared to ${stage.result}`,
+      stage.phase !== "open" &&
+      `is ${stage.phase}${stage.without.length > 0 ? ` without ${names(stage.without)}` : ""}`,
+      outcome === null && action?.kind === "propose" && `proposes ${action.ending} to the arbiter`,
       decision !== null && `knows the decision ${decision ? "commit" : isVoid ? "void" : "abort"}`,
       outcome && `has logged ${outcome}`,
       blockedBy && `blocked by ${names(blockedBy)}`,

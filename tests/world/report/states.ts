@@ -2,7 +2,7 @@
 import type { GroupId, NodeId } from "../../../core/ids.ts";
 import { describeBallot } from "../../../core/message.ts";
 import { formatPosition, start } from "../../../core/position.ts";
-import { allGroups, type GroupSpec, type Topology } from "../../../core/topology.ts";
+import { allGroups, type GroupSpec, metaId, type Topology } from "../../../core/topology.ts";
 import type { GroupView } from "../../../core/view.ts";
 import type { Replica } from "../../../services/replica/replica.ts";
 import { wallStart } from "../../sim/clocks.ts";
@@ -55,6 +55,7 @@ export class States {
       );
       this.#commands.pollParked(incarnation, replica);
     }
+    note("the arbiter", this.#recordsOf(incarnation).join("\n"), metaId);
     const { trust, leaps } = services!.context.times();
     note("the time", `the time is ${trust}${leaps.length > 0 ? `, leaps ${show(leaps)}` : ""}`);
   }
@@ -94,11 +95,22 @@ export class States {
             .join(", "),
           ...Array.from(replica.parking.all, (parked) => `  parked ${this.#commands.describeParked(parked)}`),
         ]),
+        ...this.#recordsOf(incarnation),
         ...this.#commands.pendingAt(incarnation).map(({ name, text, beganAt }) =>
           `pending since ${beganAt.toFixed(2)}: ${name} ${text}`
         ),
       ].map((line) => `  ${line}`),
     ];
+  }
+
+  #recordsOf({ services }: Incarnation): string[] {
+    return Array.from(
+      services!.context.replicas.arbiter?.machine.records.values() ?? [],
+      ({ position, ending, participants }) =>
+        `the arbiter has ${ending} for ${formatPosition(position)}, and keeps it for ${
+          participants.map((id) => this.#timeline.nameOf(id)).join(" ")
+        }`,
+    );
   }
 
   /** The first node that adopts a configuration prints the parts that have changed. */

@@ -10,11 +10,14 @@ import { parseErasureId } from "../../../services/erasure/id.ts";
 import { areShards } from "../../../services/erasure/residency.ts";
 import { selects } from "../../../services/log/selection.ts";
 import { contains, prefixEnd } from "../../../services/machines/keys.ts";
+import { excused } from "../../search/excusing.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Remainder } from "../check/erasure_deadline.ts";
+import { MissedReceipts } from "../check/missed_receipts.ts";
 import { continuesInBackground } from "../check/recorded.ts";
 import { ownerOf } from "../check/residency.ts";
 import { Client } from "../client.ts";
+import type { Incarnation } from "../machine.ts";
 import type { Order } from "../orders.ts";
 import type { Kit } from "./kit.ts";
 
@@ -38,11 +41,17 @@ export class Erasures {
   readonly #claims = new Set<Claim>();
   /** Those purges that a node has reported complete, which must stay so. */
   readonly #completed: Claim[] = [];
+  readonly #missed: MissedReceipts;
   #tenants = 0;
 
   constructor(kit: Kit, place: Place) {
     this.#kit = kit;
     this.#place = place;
+    this.#missed = new MissedReceipts(kit.world);
+  }
+
+  started(incarnation: Incarnation): void {
+    this.#missed.started(incarnation);
   }
 
   begin(): Promise<void>[] {
@@ -149,6 +158,11 @@ export class Erasures {
     if (remaining.length > 0) this.#search(claim);
     // A full disk may have kept the receipt from being stored.
     if ([...world.machines.values()].some(({ disk }) => disk.refusals > 0)) return;
+    if (remaining.length > 0 && this.#missed.explains(claim.id) && excused("restart-before-receipt")) {
+      // Its receipt is withdrawn, so it must become complete again like a new one.
+      this.#completed.splice(this.#completed.indexOf(claim), 1);
+      return void this.#claims.add(claim);
+    }
     demand(
       remaining.length === 0,
       "erasure",
@@ -167,7 +181,10 @@ export class Erasures {
       const status = await node.erasure(claim.id, { timeoutMs: Math.ceil(client.timeoutMs / 3) });
       if (status.complete && this.#claims.delete(claim)) {
         this.#search(claim);
-        if (claim.ending !== "move") this.#completed.push(claim);
+        if (claim.ending !== "move") {
+          this.#completed.push(claim);
+          this.#missed.completed(claim.id);
+        }
       }
       return status;
     });

@@ -26,6 +26,7 @@ export const footprints: Readonly<Partial<Record<Kind, Footprint>>> = {
   "messages": { data: "everywhere", oracles: ["message-session", "real-time", "message-once", "order"] },
   "readers": { data: "everywhere", oracles: ["readers"] },
   "transfers": { data: "everywhere", oracles: ["transfers"] },
+  "sales": { data: "everywhere", oracles: ["sales"] },
   "bank": { data: "everywhere", oracles: [] },
   "sequences": { data: "everywhere", oracles: ["same-node-order", "outcomes"] },
   "eager-reads": { data: "everywhere", oracles: ["stale-read", "stale-bounded-read"] },

@@ -1,14 +1,16 @@
 /**
  * Clients that multicast, and two subscribers on every node that resume across restarts: one receives all groups from
  * the first message, the other only some. Every delivered message was sent, and reaches every subscriber once, in one
- * order. `compacted` needs a reason: a lost history, a damaged file, or a message that the listener lacks and a node may evict.
+ * order. Some are sent by a transaction, and then exactly if it commits. `compacted` needs a reason: a lost history, a damaged file, or a message that the listener lacks and a node may evict.
  */
 import type { GroupId } from "../../../core/ids.ts";
+import { formatPosition, start } from "../../../core/position.ts";
 import { spanningGroup } from "../../../core/topology.ts";
-import type { DeliveryEvent } from "../../../services/api.ts";
+import type { DeliveryEvent, IdempotentOptions } from "../../../services/api.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import { isDamaged, judgeCompacted, mayEvict } from "../check/message_retention.ts";
 import type { Client } from "../client.ts";
+import type { Api } from "../fronts.ts";
 import type { Incarnation } from "../machine.ts";
 import { Uses } from "../check/availability.ts";
 import { original } from "../report/calls.ts";
@@ -20,7 +22,17 @@ const againMs = 50;
 /** Maximum number of attempts for a message with an idempotency key. */
 const triesMax = 8;
 
+/** The transaction that sends a message. It writes a key that is named after the message, and counts on a busy one. */
+interface InTxn {
+  readonly prefix: string;
+  /** It has a check that fails. */
+  readonly fails: boolean;
+}
+
+const prefixes = ["a-message-", "z-message-"];
+
 interface Sent {
+  readonly inTxn: InTxn | null;
   readonly who: string;
   readonly groups: readonly string[];
   /** "" if the outcome is unknown. */
@@ -43,7 +55,7 @@ interface Eviction {
 }
 
 export class Messages implements Users {
-  readonly counts = { delivered: 0, restarted: 0, repeated: 0 };
+  readonly counts = { delivered: 0, restarted: 0, repeated: 0, committed: 0, refused: 0 };
   readonly finishesFirst = true;
   readonly #kit: Kit;
   readonly #sent = new Map<string, Sent>();
@@ -82,6 +94,32 @@ export class Messages implements Users {
   async finish(client: Client): Promise<void> {
     for (const group of this.#names) while (!(await this.#send(client, [group])));
     while (!this.#allHeard(client.node)) await client.pause(20);
+    if (this.#chains) {
+      for (const prefix of prefixes) while (!await this.#audit(client, prefix)) await client.pause(20);
+    }
+  }
+
+  /** A delivered message has its transaction's key. A key shows that listeners must get the message, at its version. */
+  async #audit(client: Client, prefix: string): Promise<boolean> {
+    const heard = this.#listeners.flatMap(({ heard }) => heard);
+    const reply = await client.ask((api) =>
+      Array.fromAsync(api.kv.list({ prefix, timeoutMs: client.timeoutMs }))
+    );
+    if (!reply.ok) return false;
+    const versions = new Map(reply.value.map(({ key, version }) => [key.slice(prefix.length), version]));
+    for (const { mark, position } of heard) {
+      if (this.#sent.get(mark)?.inTxn?.prefix !== prefix) continue;
+      demand(
+        versions.get(keyOf(mark)) === position,
+        "integrity",
+        () =>
+          `${mark} is delivered at ${position}, and its transaction's key has the version ${
+            versions.get(keyOf(mark))
+          }`,
+      );
+    }
+    for (const [mark, sent] of this.#sent) sent.position ||= versions.get(keyOf(mark)) ?? "";
+    return true;
   }
 
   checkSoFar(): void {
@@ -118,14 +156,24 @@ export class Messages implements Users {
         : names.slice(0, 2);
       // The message is resent, here or elsewhere, even after a response. Listeners must not see duplicates.
       const answers = client.prng.chance(0.5) ? client.prng.between(1, 3) : null;
-      await this.#send(client, groups, answers);
+      const { plan, upgrade } = this.#kit.world;
+      const mayBeInTxn = this.#chains && upgrade.isOver && plan.unvotedUntil === 0;
+      const inTxn = mayBeInTxn && client.prng.chance(0.4)
+        ? { prefix: client.prng.pick(prefixes), fails: client.prng.chance(0.2) }
+        : null;
+      await this.#send(client, groups, answers, inTxn);
     }
   }
 
   /**
    * `answers`: sends with an idempotency key until this many responses have arrived. Null sends once, without a key.
    */
-  async #send(client: Client, groups: readonly string[], answers: number | null = null): Promise<boolean> {
+  async #send(
+    client: Client,
+    groups: readonly string[],
+    answers: number | null = null,
+    inTxn: InTxn | null = null,
+  ): Promise<boolean> {
     const { world } = this.#kit;
     const value = newValue(world, { groups });
     const mark = value.slice(0, 11);
@@ -135,7 +183,8 @@ export class Messages implements Users {
     // Without a group that spans them, each of them orders the message.
     const carrier = spanningGroup(world.plan.topology, ids);
     const carriers = carrier === null ? ids : [carrier.id];
-    const sent: Sent = { who: client.name, groups, position: "" };
+    if (inTxn?.fails) this.#refused.set(mark, "its transaction has a check that fails");
+    const sent: Sent = { inTxn, who: client.name, groups, position: "" };
     this.#sent.set(mark, sent);
     const options = { timeoutMs: client.timeoutMs, ...(answers === null ? {} : { idempotencyKey: mark }) };
     const once = answers === null ? null : new Once(client);
@@ -149,11 +198,15 @@ export class Messages implements Users {
         const earlier = places.map((place) =>
           !isRepeated && this.#chains ? this.#latest.get(place) ?? "" : ""
         );
-        const { position } = await sendWith(
+        const position = await sendWith(
           once,
           options,
-          (options) => api.multicast(groups, value, options),
+          async (options) =>
+            inTxn === null
+              ? (await api.multicast(groups, value, options)).position
+              : await this.#commit(api, inTxn, groups, value, options),
         );
+        if (inTxn?.fails) return "";
         places.forEach((place, index) => {
           demand(
             position > earlier[index]!,
@@ -187,6 +240,23 @@ export class Messages implements Users {
     }
     if (told === 0 && !unknown) this.#refused.set(mark, last);
     return told > 0;
+  }
+
+  async #commit(
+    api: Api,
+    { prefix, fails }: InTxn,
+    groups: readonly string[],
+    value: string,
+    options: IdempotentOptions,
+  ): Promise<string> {
+    const key = prefix + keyOf(value.slice(0, 11));
+    const txn = api.txn().put(key, "").sum(`${prefix}count`).multicast(groups, value);
+    // No entry has this version.
+    if (fails) txn.check(key, formatPosition(start));
+    const { ok, position } = await txn.commit(options);
+    demand(ok !== fails, "message-once", () => `the transaction of ${key} at ${position} has ok: ${ok}`);
+    this.counts[ok ? "committed" : "refused"]++;
+    return position;
   }
 
   #reach(place: object | string, position: string): void {
@@ -402,4 +472,9 @@ export class Messages implements Users {
       () => `${all.size - sorted} messages lie on cycles of the listeners' orders`,
     );
   }
+}
+
+/** The key's group does not get the message, so its files must not have the mark. */
+function keyOf(mark: string): string {
+  return Buffer.from(mark).toString("hex");
 }

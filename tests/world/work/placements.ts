@@ -16,6 +16,7 @@ import { validReason } from "../check/refusals.ts";
 import { ownerOf } from "../check/residency.ts";
 import type { Client } from "../client.ts";
 import { homesOf } from "../features/feature.ts";
+import type { Incarnation } from "../machine.ts";
 import { Erasures, isHomeOf } from "./erasures.ts";
 import type { Kit, Users } from "./kit.ts";
 
@@ -51,6 +52,10 @@ export class Placements implements Users {
       this.#stay(this.#kit.client("staying tenant")),
       ...this.#erasures.begin(),
     ];
+  }
+
+  started(incarnation: Incarnation): void {
+    this.#erasures.started(incarnation);
   }
 
   async finish(client: Client): Promise<void> {

@@ -6,6 +6,7 @@
 import { demand } from "../../sim/oracle/violation.ts";
 import { ListOrder } from "../check/list_order.ts";
 import type { Client } from "../client.ts";
+import { has } from "../features/feature.ts";
 import type { Api } from "../fronts.ts";
 import type { CallOptions } from "../../../services/api.ts";
 import type { Kit, Users } from "./kit.ts";
@@ -15,6 +16,8 @@ export const accounts: readonly string[] = ["a", "b", "n", "o", "y", "z"].map((l
 const lists = ["a", "n", "z"].map((letter) => `${letter}-order`);
 /** Longer ones would only cost time. */
 const lengthMax = 60;
+/** With `pacing`, so many transfers between other keys of the same groups accompany each one. */
+const burstCalls = 6;
 
 export class Transfers implements Users {
   readonly finishesFirst = true;
@@ -51,14 +54,25 @@ export class Transfers implements Users {
       await client.pause(this.#kit.thinkMs);
       if (client.prng.chance(0.3)) await this.#sum(client);
       else {
-        const [from, to] = client.prng.shuffle(accounts);
-        const amount = client.prng.between(1, 100);
-        const reply = await client.ask((api) =>
-          api.txn().sum(from!, -amount).sum(to!, amount).commit({ timeoutMs: client.timeoutMs })
-        );
-        if (reply.ok && reply.value.ok) this.#kit.world.coverage.committed([from!, to!]);
+        const [from, to] = client.prng.shuffle(accounts) as [string, string];
+        const others = has(this.#kit.world.plan, "pacing") ? burstCalls : 0;
+        await Promise.all([
+          this.#transfer(client, from, to),
+          ...Array.from({ length: others }, async (_, at) => {
+            await this.#kit.world.loop.sleep(at < others / 2 ? 0 : 3 * at);
+            await this.#transfer(client, `${from}-${at}`, `${to}-${at}`);
+          }),
+        ]);
       }
     }
+  }
+
+  async #transfer(client: Client, from: string, to: string): Promise<void> {
+    const amount = client.prng.between(1, 100);
+    const reply = await client.ask((api) =>
+      api.txn().sum(from, -amount).sum(to, amount).commit({ timeoutMs: client.timeoutMs })
+    );
+    if (reply.ok && reply.value.ok) this.#kit.world.coverage.committed([from, to]);
   }
 
   async #sum(client: Client): Promise<boolean> {

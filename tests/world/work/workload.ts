@@ -43,6 +43,7 @@ import { RelaxedReads } from "./relaxed_reads.ts";
 import { CatalogUsers } from "./catalog.ts";
 import { Restores } from "./restores.ts";
 import { Routed } from "./routed.ts";
+import { Sales } from "./sales.ts";
 import { Sequences } from "./sequences.ts";
 import { Sinks } from "./sinks.ts";
 import { Survivals } from "./survivals.ts";
@@ -67,6 +68,7 @@ const kinds = {
   "messages": (kit: Kit): Users => new Messages(kit),
   "readers": (kit: Kit): Users => new Readers(kit),
   "transfers": (kit: Kit): Users => new Transfers(kit),
+  "sales": (kit: Kit): Users => new Sales(kit),
   "bank": (kit: Kit): Users => new Bank(kit),
   "counts": (kit: Kit): Users => new Counts(kit),
   "ranges": (kit: Kit): Users => new Ranges(kit),

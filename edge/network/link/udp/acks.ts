@@ -2,7 +2,8 @@
  * Tracks received packets and schedules acknowledgements: immediately on a gap, on reordering or on request
  * (RFC 9000 section 13.2.1), otherwise after ten packets or 5 ms, since each ACK costs both sides a packet.
  * The ACK for a datagram-only packet is piggybacked on the next outgoing packet: datagrams are never
- * retransmitted, and separate ACKs would double the traffic between idle nodes.
+ * retransmitted, and separate ACKs would double the traffic between idle nodes. A sender may also allow a longer delay
+ * for single packets: see `Recovery.patienceMs`.
  */
 import type { Millis } from "../../../../core/ids.ts";
 import { ackRangesMax, type Asks } from "./frames.ts";
@@ -10,6 +11,8 @@ import { Ranges } from "./ranges.ts";
 
 export const ackDelayMsMax = 5;
 export const packetsPerAckMax = 10;
+/** The longest delay that a sender can allow. */
+export const patienceMsMax = 50;
 /** Maximum ACK delay for datagram-only packets. Even idle nodes send something sooner. */
 export const datagramAckDelayMsMax = 500;
 /** The first packets are acknowledged sooner, so that the peer's small congestion window grows. */
@@ -31,8 +34,8 @@ export class Acks {
     return this.#largest;
   }
 
-  /** `hurried`: the peer requests an immediate ACK. */
-  received(number: number, asks: Asks, hurried: boolean, now: Millis): void {
+  /** `hurried`: the peer requests an immediate ACK. `patienceMs`: it allows this delay. */
+  received(number: number, asks: Asks, hurried: boolean, now: Millis, patienceMs: Millis = 0): void {
     const next = number === this.#largest + 1;
     this.ranges.add(number, number + 1);
     if (this.ranges.count > ackRangesMax) this.#dropRange();
@@ -45,7 +48,7 @@ export class Acks {
     this.#waiting += 1;
     if (this.#early < earlyPackets) this.#early += 1;
     const enough = this.#waiting >= (this.#early < earlyPackets ? packetsPerEarlyAck : packetsPerAckMax);
-    const delayMs = asks === "soon" ? ackDelayMsMax : datagramAckDelayMsMax;
+    const delayMs = asks === "soon" ? Math.max(ackDelayMsMax, patienceMs) : datagramAckDelayMsMax;
     this.dueAt = !next || enough || hurried ? now : Math.min(this.dueAt, now + delayMs);
   }
 

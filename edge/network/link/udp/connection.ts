@@ -6,7 +6,7 @@
 import type { Millis } from "../../../../core/ids.ts";
 import { DecodeError } from "../../../codec/bytes.ts";
 import type { Datagram } from "../../../runtime.ts";
-import { Acks } from "./acks.ts";
+import { Acks, patienceMsMax } from "./acks.ts";
 import { Bbr } from "./bbr/bbr.ts";
 import type { Congestion } from "./congestion.ts";
 import { type DatagramOptions, Datagrams } from "./datagrams.ts";
@@ -18,7 +18,7 @@ import type { Address } from "./address.ts";
 import { Paths } from "./paths.ts";
 import type { PacketProtection } from "./protection.ts";
 import { Recovery, type SentPacket } from "./recovery.ts";
-import { type StreamEvents, Streams } from "./streams.ts";
+import { patienceOffer, type StreamEvents, Streams } from "./streams.ts";
 import type { TraceEvent } from "./trace.ts";
 import { Redundancy } from "./redundancy.ts";
 
@@ -112,17 +112,23 @@ export class Connection {
   readonly #outgoing: Outgoing;
   readonly #sink: FrameSink;
   #closed: string | null = null;
+  /**
+   * While nothing is queued, the next timer; otherwise null. The endpoint asks all its connections for each packet that
+   * it sends, and most are idle.
+   */
+  #idleUntil: Millis | null = null;
   #closesOwed = 0;
   #closesLeft = closeResponsesMax;
   #receivedAt: Millis;
   #receivedPackets = 0;
   #retransmittedPackets = 0;
   #receivedBytes = 0;
-  /** The next four fields describe the packet that is being read. */
+  /** The next five fields describe the packet that is being read. */
   #now: Millis;
   #from: Address;
   #refused = false;
   #hurried = false;
+  #patienceMs: Millis = 0;
 
   constructor(options: ConnectionOptions) {
     const {
@@ -220,6 +226,7 @@ export class Connection {
     this.#from = from;
     this.#refused = false;
     this.#hurried = false;
+    this.#patienceMs = 0;
     this.#receivedPackets += 1;
     this.#receivedBytes += packet.byteLength;
     this.#trace?.({ kind: "packet_received", at: now, number: packetNumber, bytes: packet.byteLength });
@@ -227,11 +234,12 @@ export class Connection {
     try {
       const asks = readFrames(payload, this.#sink);
       // A packet whose data could not be buffered is not acknowledged, so the peer retransmits it.
-      if (!this.#refused) this.#acks.received(packetNumber, asks, this.#hurried, now);
+      if (!this.#refused) this.#acks.received(packetNumber, asks, this.#hurried, now, this.#patienceMs);
     } catch (error) {
       if (!(error instanceof DecodeError)) throw error;
       this.#end(`the peer sent a malformed packet: ${error.message}`, false, now);
     }
+    this.#idleUntil = null;
     return true;
   }
 
@@ -241,6 +249,7 @@ export class Connection {
    */
   write(stream: number, bytes: Uint8Array): boolean {
     if (this.#closed !== null) return false;
+    this.#idleUntil = null;
     return this.#streams.write(stream, bytes);
   }
 
@@ -252,19 +261,28 @@ export class Connection {
   /** False: the datagram does not fit into a packet now, or the queue is full. */
   datagram(bytes: Uint8Array, options: DatagramOptions = {}): boolean {
     if (this.#closed !== null || bytes.byteLength > this.datagramBytesMax) return false;
+    this.#idleUntil = null;
     return this.#datagrams.push(bytes, options);
   }
 
   /** The next packet to send; null if there is none now. */
   take(now: Millis): Datagram | null {
-    if (this.#closed === null) return this.#outgoing.take(now);
+    if (this.#closed === null) return now < (this.#idleUntil ?? now) ? null : this.#takeOpen(now);
     if (this.#closesOwed === 0 || !this.#paths.validated) return null;
     this.#closesOwed = 0;
     return this.#outgoing.close(this.#closed, now);
   }
 
+  #takeOpen(now: Millis): Datagram | null {
+    this.#idleUntil = null;
+    const packet = this.#outgoing.take(now);
+    if (packet === null && !this.#streams.ready && !this.#datagrams.waiting) this.#idleUntil = this.wakeAt;
+    return packet;
+  }
+
   get wakeAt(): Millis {
     if (this.#closed !== null) return Infinity;
+    if (this.#idleUntil !== null) return this.#idleUntil;
     const idleAt = this.#receivedAt + idleMs;
     if (!this.#paths.validated) return idleAt;
     const probeAt = this.#recovery.rtt.measuredSince === Infinity ? Infinity : this.#mtu.probeAt;
@@ -284,6 +302,7 @@ export class Connection {
   wake(now: Millis): void {
     if (this.#closed !== null) return;
     this.#now = now;
+    this.#idleUntil = null;
     if (now >= this.#receivedAt + idleMs) {
       this.#end("no packet arrived for too long", false, now);
       // A CLOSE would probably not arrive.
@@ -378,7 +397,10 @@ export class Connection {
         const broken = this.#streams.receiveParity(stream, offset, spanBytes, bytes);
         if (broken !== null && broken !== "full") this.#end(broken, false, this.#now);
       },
-      onStreamWindow: (stream, limit) => this.#streams.onStreamWindow(stream, limit),
+      onStreamWindow: (stream, limit) => {
+        if (stream === patienceOffer) this.#patienceMs = Math.min(limit, patienceMsMax);
+        else this.#streams.onStreamWindow(stream, limit);
+      },
       onConnectionWindow: (limit) => this.#streams.onConnectionWindow(limit),
       onChallenge: (token) => this.#paths.challenged(token, this.#from),
       onResponse: (token) => this.#moved(this.#paths.answered(token)),

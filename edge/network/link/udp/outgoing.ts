@@ -15,7 +15,7 @@ import type { Paths } from "./paths.ts";
 import type { PacketProtection } from "./protection.ts";
 import type { Recovery } from "./recovery.ts";
 import type { Piece } from "./send_stream.ts";
-import type { Streams } from "./streams.ts";
+import { patienceOffer, type Streams } from "./streams.ts";
 import type { TraceEvent } from "./trace.ts";
 import type { Redundancy } from "./redundancy.ts";
 
@@ -30,6 +30,8 @@ const acksOnlyMax = 32;
  */
 const smallWindowPackets = 40;
 const pingBytes = 1;
+/** For the frame that allows a late ACK, and some data. */
+const patienceRoomBytes = 64;
 const skipPacketsMin = 64;
 const skipPacketsSpread = 1_024;
 /** Heartbeats and votes bypass the congestion window, up to this rate: 64 kbit/s. */
@@ -173,6 +175,7 @@ export class Outgoing {
     const datagramsBytes = writer.length - beforeDatagrams;
     // The parity of a piece must fit into a packet too.
     if (this.#parts.redundancy.on) writer.reserve(parityExtraBytes);
+    const patienceMs = all ? this.#offerPatience(now) : 0;
     if (all) streams.fill(writer, pieces, windows);
     if (
       mayHurry && writer.length > before &&
@@ -187,9 +190,18 @@ export class Outgoing {
     const datagramOnly = datagramsBytes > 0 && datagramsBytes === writer.length - before;
     this.ping = false;
     this.#acksOnly = eliciting ? 0 : this.#acksOnly + 1;
-    const packet = this.#seal({ eliciting, datagramOnly, ackLargest, pieces, windows, now });
+    const packet = this.#seal({ eliciting, datagramOnly, patienceMs, ackLargest, pieces, windows, now });
     streams.notify();
     return packet;
+  }
+
+  /** Not on a lossy path, where a probe would often be late. */
+  #offerPatience(now: Millis): Millis {
+    const { streams, redundancy, recovery } = this.#parts;
+    if (!streams.ready || redundancy.on || this.#writer.room < patienceRoomBytes) return 0;
+    const patienceMs = recovery.patienceMs(streams.unsentBytes, now);
+    if (patienceMs > 0) this.#writer.streamWindow(patienceOffer, patienceMs);
+    return patienceMs;
   }
 
   #fillDatagrams(all: boolean, now: Millis): void {
@@ -255,6 +267,7 @@ export class Outgoing {
     readonly now: Millis;
     readonly eliciting: boolean;
     readonly datagramOnly?: boolean;
+    readonly patienceMs?: Millis;
     readonly to?: Address;
     readonly ackLargest?: number;
     readonly pieces?: readonly Piece[];
@@ -266,6 +279,7 @@ export class Outgoing {
       now,
       eliciting,
       datagramOnly = false,
+      patienceMs = 0,
       to = paths.address,
       ackLargest = -1,
       pieces = none,
@@ -288,6 +302,7 @@ export class Outgoing {
       departure: recovery.depart(now),
       eliciting,
       datagramOnly,
+      patienceMs,
       ackLargest,
       pieces,
       windows,

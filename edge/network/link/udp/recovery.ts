@@ -4,7 +4,7 @@
  * timeout (PTO) elicits one.
  */
 import type { Millis } from "../../../../core/ids.ts";
-import { ackDelayMsMax } from "./acks.ts";
+import { ackDelayMsMax, patienceMsMax } from "./acks.ts";
 import type { AckFrame } from "./frames.ts";
 import { granularityMs, Rtt } from "./rtt.ts";
 import type { BurstPlace, Congestion } from "./congestion.ts";
@@ -23,6 +23,8 @@ const uselessAcksMax = 1_000;
 const skippedKept = 16;
 /** Packets of one burst differ in size by at most this share, since a policer may pass a short one where it drops a long one. */
 const burstSizeSpread = 1 / 16;
+/** Traffic is steady once packets have been in flight without a pause for this many RTTs. */
+const steadyTrips = 4;
 
 export interface SentPacket {
   readonly number: number;
@@ -37,6 +39,8 @@ export interface SentPacket {
    * arm the PTO.
    */
   readonly datagramOnly: boolean;
+  /** The ACK delay that it allows, if that is longer than usual. */
+  readonly patienceMs?: Millis;
   /** The largest number in the acknowledgement it carries; −1 without one. */
   readonly ackLargest: number;
   readonly pieces: readonly Piece[];
@@ -83,6 +87,9 @@ export class Recovery {
   readonly #skipped: number[] = [];
   #largestAcked = -1;
   #lastAwaitedAt: Millis = 0;
+  #lastPatienceMs: Millis = 0;
+  /** When awaited packets last began to leave less than an RTT apart. */
+  #steadySince: Millis = 0;
   #lastInFlight: SentPacket | null = null;
   #lossAt: Millis = Infinity;
   #acks = 0;
@@ -106,8 +113,20 @@ export class Recovery {
   get timerAt(): Millis {
     if (this.#lossAt !== Infinity) return this.#lossAt;
     if (this.#awaited === 0) return Infinity;
-    const { probeMs } = this.rtt;
+    const probeMs = this.rtt.probeMs + this.#lastPatienceMs;
     return this.#lastAwaitedAt + Math.min(probeMs * 2 ** this.probes, Math.max(probeMs, backoffMsMax));
+  }
+
+  /**
+   * How long the ACK of the next packet may wait for a packet of the peer, or 0. That is harmless while traffic is steady,
+   * because the next packet reveals a loss sooner than the PTO, and while `unsentBytes` leave half of the window free.
+   */
+  patienceMs(unsentBytes: number, now: Millis): Millis {
+    const { minMs } = this.rtt;
+    const isSteady = now - this.#lastAwaitedAt < minMs && now - this.#steadySince >= steadyTrips * minMs;
+    const hasRoom = this.inFlightBytes + unsentBytes <= this.congestion.windowBytes / 2;
+    const patienceMs = Math.min(Math.floor(minMs / 2), patienceMsMax);
+    return isSteady && hasRoom && this.probes === 0 && patienceMs > ackDelayMsMax ? patienceMs : 0;
   }
 
   skip(): void {
@@ -134,7 +153,9 @@ export class Recovery {
     this.#eliciting += 1;
     if (!packet.datagramOnly) {
       this.#awaited += 1;
+      if (packet.sentAt - this.#lastAwaitedAt >= this.rtt.minMs) this.#steadySince = packet.sentAt;
       this.#lastAwaitedAt = packet.sentAt;
+      this.#lastPatienceMs = packet.patienceMs ?? 0;
     }
     if (packet.probeBytes > 0) return;
     this.inFlightBytes += packet.bytes;
@@ -255,11 +276,11 @@ export class Recovery {
   }
 
   /**
-   * The peer may defer the ACK of a datagram-only packet. Delay beyond `ackDelayMsMax` is not due to the
+   * The peer may defer the ACK of a datagram-only packet, or of one that allows it. Delay beyond `ackDelayMsMax` is not due to the
    * path, and is subtracted from the sample.
    */
-  #measure({ sentAt, datagramOnly }: SentPacket, delayMs: Millis, now: Millis): void {
-    const waitedMs = datagramOnly ? Math.max(0, delayMs - ackDelayMsMax) : 0;
+  #measure({ sentAt, datagramOnly, patienceMs = 0 }: SentPacket, delayMs: Millis, now: Millis): void {
+    const waitedMs = Math.max(0, (datagramOnly ? delayMs : Math.min(delayMs, patienceMs)) - ackDelayMsMax);
     this.rtt.measure(Math.max(0, now - sentAt - waitedMs), delayMs - waitedMs, now);
   }
 

@@ -17,6 +17,8 @@ const streamNumberMax = 131_071;
 export const connectionCredit = -1;
 /** A WINDOW frame for this stream, which cannot exist, asks for parity. */
 const parityRequest: number = streamNumberMax + 1;
+/** One for this stream allows the ACK of its packet to wait for `limit` milliseconds. */
+export const patienceOffer: number = streamNumberMax + 2;
 /** Credit is announced when this share of it has been used, so a long path can keep the rest in flight. */
 const announceShare = 1 / 8;
 const windowFrameBytesMax = 1 + 4 + 8;

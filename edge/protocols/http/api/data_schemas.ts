@@ -121,7 +121,7 @@ const commandFields: Readonly<Record<SummaryShape, Readonly<Record<string, Schem
   none: {},
   steps: {
     count: count("The number of checks and operations."),
-    ops: { type: "array", items: object({ op: text(), ...keyOrBytes, "log?": text() }) },
+    ops: { type: "array", items: object({ op: text(), ...keyOrBytes, "log?": text(), "group?": text() }) },
   },
   key: keyOrBytes,
   records: { logs: nameList, records: count(), bytes: count() },

@@ -35,6 +35,7 @@ export const txnDescription: Operation = {
     "return `value` and `expiresAtMs`.\n\n" +
     '- `{"append":LOG,"json":…}`, optionally with `delay` or `dueAt`, and `id`, returns `offset`.\n\n' +
     '- `{"cancel":LOG,"id":ID}` returns `existed`.\n\n' +
+    '- `{"multicast":[GROUP],"json":…}` sends a message to these groups, if the transaction commits. It may occur once.\n\n' +
     '- `{"get":K}` returns `entry`, which is null if it is missing. `{"list":PREFIX,"limit":10}` ' +
     "returns `entries`.\n\n" +
     "Binary keys go into `key64`, `put64` and so on, as base64url. A CBOR body has `bytes` in place " +
@@ -76,6 +77,7 @@ export const txnDescription: Operation = {
             ),
             "deleteRange?": object({ ...bounds, "everything?": { const: true } }),
             "append?": { type: "string", description: "The name of a log, which must exist." },
+            "multicast?": { type: "array", items: { type: "string" }, description: "The names of groups." },
             ...newValue,
             "delay?": {
               type: ["number", "string"],

@@ -18,7 +18,7 @@ import { followClient } from "../order.ts";
 import { type Attempt, attemptOf, withAttempt, writeOptions } from "../params.ts";
 import type { Reply } from "../reply.ts";
 import { route, type RouteCall, type Routes } from "../route.ts";
-import { sessionOf } from "../sessions.ts";
+import { admittedOf, sessionOf } from "../sessions.ts";
 import { BatchResults } from "../streams/batch_results.ts";
 import { BatchData, type Data } from "./batch_data.ts";
 
@@ -63,8 +63,10 @@ async function serve({ server, limits, request, query }: RouteCall): Promise<Rep
     format,
     { timeoutMs, strict, attempt: attemptOf(request) },
     followClient(server, request, query),
+    calls,
+    results,
   );
-  batch.start(calls, results);
+  batch.start();
   const reply = await results.reply;
   reply.headers!["carillon-batch-calls"] = verbNames;
   return { ...reply, timer: batch.lastEnded };
@@ -82,6 +84,8 @@ class Batch {
   lastEnded: PhaseTimer | undefined;
   readonly #server: ServerContext;
   readonly #request: Request;
+  readonly #calls: readonly unknown[];
+  readonly #results: BatchResults;
   readonly #data: BatchData;
   readonly #defaults: Defaults;
   /** It authorizes and admits each call separately. */
@@ -92,7 +96,9 @@ class Batch {
   #following: Promise<unknown> | undefined;
   #waitedMs = 0;
   #started = 0;
+  /** The calls that have not ended: those that need room, and those that wait for other groups. */
   #running = 0;
+  #aside = 0;
 
   constructor(
     server: ServerContext,
@@ -100,8 +106,12 @@ class Batch {
     format: Format,
     defaults: Defaults,
     following: Promise<unknown> | undefined,
+    calls: readonly unknown[],
+    results: BatchResults,
   ) {
     const session = sessionOf(request)!;
+    this.#calls = calls;
+    this.#results = results;
     this.#server = server;
     this.#request = request;
     this.#data = new BatchData(format);
@@ -117,24 +127,42 @@ class Batch {
   }
 
   /** Starts the next calls, in order, as far as the batch's share of the node allows. */
-  start(calls: readonly unknown[], results: BatchResults): void {
+  start(): void {
     const { callsPerBatch } = this.#server.access.admission;
     this.#waitedMs = this.#server.access.clock.mono() - this.#since;
-    while (this.#started < calls.length && this.#running < callsPerBatch) {
-      void this.#run(calls, this.#started++, results);
+    while (this.#started < this.#calls.length && this.#running < callsPerBatch) {
+      void this.#run(this.#started++);
     }
+    this.#updateRoom();
+  }
+
+  readonly #onAside = (isAside: boolean): void => {
+    this.#aside += isAside ? 1 : -1;
+    this.#running -= isAside ? 1 : -1;
+    this.#continue();
+  };
+
+  #continue(): void {
+    // Not directly, because a call may end or step aside inside `start`.
+    if (this.#started < this.#calls.length) queueMicrotask(() => this.start());
+    else this.#updateRoom();
+  }
+
+  #updateRoom(): void {
+    admittedOf(this.#request)?.setAside(this.#running === 0 && this.#aside > 0);
   }
 
   /** Never rejects. */
-  async #run(calls: readonly unknown[], index: number, results: BatchResults): Promise<void> {
+  async #run(index: number): Promise<void> {
     let call: BatchCall | undefined;
     let data: Data;
     let status: number;
     const { access } = this.#server;
     const timer = new PhaseTimer(access.clock, this.#since);
+    timer.onAside = this.#onAside;
     this.#running++;
     try {
-      call = parseCall(calls[index], this.#server.limits);
+      call = parseCall(this.#calls[index], this.#server.limits);
       withTimer(call.options, timer);
       if (this.#following !== undefined && call.verb.operation.effect !== "read") await this.#following;
       const result = await this.#start(call);
@@ -151,10 +179,9 @@ class Batch {
       status = problems[error.code].status;
     }
     this.lastEnded = timer;
-    results.add(data);
+    this.#results.add(data);
     this.#running--;
-    // Not directly, because an invalid call ends inside `start`.
-    if (this.#started < calls.length) queueMicrotask(() => this.start(calls, results));
+    this.#continue();
     if (call === undefined) return;
     const [method, route, usual] = replaced[call.verb.name] ?? ["POST", `/v1/${call.verb.name}`, 200];
     const totalMs = access.clock.mono() - this.#since;

@@ -76,7 +76,7 @@ export const queueListRoutes: Routes = {
     details:
       "It shows the logs that the caller may read. A page may be empty, so continue until `cursor` is null." +
       " Groups that do not respond within half of `timeout` are named in `unavailable`. `unconfirmed` " +
-      "means that recently created logs may be missing.",
+      "means that recently created logs, or the latest writes to a blocked log, may be missing.",
     query: {
       prefix: parameter.text("Only the logs whose names begin with this.", "audit"),
       schedules: parameter.flag("Also lists the `schedules` of these logs. They count towards `limit`."),

@@ -25,7 +25,8 @@ test(
     const { incarnation } = cluster.running("n3").view();
     const hears = (): boolean =>
       cluster.running("n2").view().peers.some((peer) => peer.incarnation === incarnation && !peer.isIndirect);
-    expect(await cluster.time(() => until("n2 hears the new process", hears))).toBeLessThan(2_000);
+    // After 1.7 s, n3 would dial n2 itself.
+    expect(await cluster.time(() => until("n2 hears the new process", hears))).toBeLessThan(1_000);
     expect((await cluster.node("n2").kv.get("z"))?.text()).toBe("1");
   }),
 );

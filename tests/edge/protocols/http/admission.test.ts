@@ -201,6 +201,22 @@ describe("a full house", () => {
   });
 });
 
+test("a node that is always late keeps room for the requests that it processes in a second", () => {
+  let nowMs = 0;
+  const admission = new Admission({ ...runtime.clock, mono: () => nowMs });
+  const roomAt = (perSecond: number): number => {
+    for (let poll = 0; poll < 100; poll++) {
+      for (let request = 0; request < perSecond / 10; request++) admission.enter(0).leave();
+      nowMs += 100;
+      admission.adapt(200);
+    }
+    return admission.room;
+  };
+  expect(roomAt(3_000)).toBe(2_048);
+  expect(roomAt(1_000)).toBeWithin(700, 1_100);
+  expect(roomAt(50)).toBe(128);
+});
+
 test("a node whose event loop runs late takes on less at a time, and more again once it keeps up", () => {
   const admission = new Admission(runtime.clock, { requestsMax: 1_000, requestsMin: 100 });
   const room = (): number => admission.stats().room;

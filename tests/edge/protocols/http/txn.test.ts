@@ -119,7 +119,7 @@ describe("errors name the number of the check or the operation", () => {
     [
       ops({ putt: "a", text: "x" }),
       400,
-      'Cannot read operation 1: it needs exactly one of put, delete, deleteRange, add, sum, min, max, append, cancel, get, list; did you mean "put"?',
+      'Cannot read operation 1: it needs exactly one of put, delete, deleteRange, add, sum, min, max, append, cancel, multicast, get, list; did you mean "put"?',
     ],
     [ops({ put: "a", get: "a" }), 400, "Cannot read operation 1: it needs exactly one of put"],
     [ops({ min: "a", ttl: 1 }), 400, 'Cannot use field "ttl" of operation 1: with "min" it may have "value"'],

@@ -1,9 +1,10 @@
 /** Two connections over simulated paths: what is written arrives, whatever the path does. */
-import { describe, expect, test } from "bun:test";
+import { describe, expect, spyOn, test } from "bun:test";
 import { idleMs } from "../../../../../edge/network/link/udp/connection.ts";
 import { qlogHead, qlogRecord, type TraceEvent } from "../../../../../edge/network/link/udp/trace.ts";
 import { slow } from "../../../../harness/slow.ts";
 import { referenceCubic } from "../../../../wire/reference.ts";
+import { Outgoing } from "../../../../../edge/network/link/udp/outgoing.ts";
 import { Pair } from "./pair.ts";
 import { testSeed } from "../../../../harness/seed.ts";
 
@@ -335,4 +336,14 @@ describe("datagrams", () => {
     pair.net.run(sentAt + 130, () => pair.b.datagrams.length > 0);
     expect(pair.b.datagrams.length).toBe(1);
   });
+});
+
+test("an idle connection looks for a packet again only after new data, a packet or its timer", () => {
+  const { a, b, net } = new Pair({ seed: 1 });
+  net.run(2_000);
+  using take = spyOn(Outgoing.prototype, "take");
+  for (let ms = 0; ms < 10; ms++) expect(a.connection.take(net.now + ms)).toBeNull();
+  expect(take).not.toHaveBeenCalled();
+  a.send(0, 100);
+  expect(net.run(net.now + 16, () => b.receivedBytes === 100)).toBe(true);
 });
