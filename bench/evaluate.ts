@@ -8,6 +8,7 @@ import { version } from "../edge/version.ts";
 import { builtCommand } from "../tests/harness/real_cluster.ts";
 import { childCommand } from "./command/child.ts";
 import { flag, parseCommand, usageError } from "./command/flags.ts";
+import { executableOf, releaseOf } from "./compare/builds.ts";
 import { type Experiment, settingsOf } from "./evaluation/experiment.ts";
 import { experiments, soaks } from "./evaluation/experiments.ts";
 import {
@@ -43,6 +44,7 @@ const options = parseCommand(
     ),
     rounds: flag.count("rounds of each measurement", 3, 1),
     scale: flag.number("multiplies durations and the sizes of data sets", 1),
+    against: flag.text("a commit, an executable or a built checkout, which horizontal measures too"),
     resume: flag.toggle("skip the experiments whose saved results are from this build, machine and form"),
     page: flag.toggle("run nothing, and write the pages from the saved results"),
     out: flag.path(
@@ -87,17 +89,20 @@ async function measure(name: string): Promise<never> {
   if (!options["host-network"]) enterNamespace();
   const { quick, scale, dir, rounds } = options;
   const command = builtCommand();
+  const against = options.against === undefined ? undefined : await releaseOf(options.against);
   const conditions = { ...formOf(command), version, mtu: loopbackMtu() };
   await syncDisk(dir);
   const cores = coreMeter();
   await Bun.sleep(500);
-  const [{ busy }, startedAt] = [cores(), performance.now()];
-  const elapsed = (): number => Math.round((performance.now() - startedAt) / 1_000);
+  const [{ busy }, startedAt] = [cores(), Bun.nanoseconds()];
+  // An experiment may slow `performance.now`.
+  const elapsed = (): number => Math.round((Bun.nanoseconds() - startedAt) / 1e9);
   const say = (line: string): void => progress(`  ${String(elapsed()).padStart(4)} s  ${line}`);
   const experiment = all.find((one) => one.name === name)!;
   const data = await experiment.measure(
-    settingsOf({ quick, scale, rounds, dir, command, say }),
+    settingsOf({ quick, scale, rounds, dir, command, against, say }),
   );
+  await against?.[Symbol.asyncDispose]();
   const date = new Date().toISOString().slice(0, 10);
   saveRun(outOf(experiment), name, {
     date,
@@ -157,6 +162,8 @@ function select(): Experiment<unknown>[] {
 
 async function main(): Promise<void> {
   const selected = select();
+  // It may have to be built, which must not count towards an experiment's time limit.
+  if (options.against !== undefined) await executableOf(options.against);
   const failed: string[] = [];
   for (const [index, { name, seconds }] of selected.entries()) {
     const usual = options.quick ? seconds.quick : seconds.full;

@@ -142,12 +142,19 @@ function report(turns: readonly Turn[]): void {
     values.length === 0
       ? ""
       : [0.5, 0.9].map((share) => decimal(percentile(values, share) / unit)).join(" · ");
-  printLine("paced local requests; median · p90");
+  const rise = (at: number, kind: "puts" | "gets"): string =>
+    at === 0 ? "" : spread(
+      turns.map(({ paced }) => percentile(paced[at]![kind], 0.9) - percentile(paced[0]![kind], 0.9)),
+      (ms) => ms.toFixed(1),
+    );
+  printLine("paced local requests; median · p90; a rise is in ms over the first row, within each round");
   printTable(
     [
       "transactions a second",
       "local put, ms",
       "local get, ms",
+      "rise of p90, put",
+      "rise of p90, get",
       "transaction, round trips",
       "failed",
     ],
@@ -157,7 +164,15 @@ function report(turns: readonly Turn[]): void {
       const gets = rounds.flatMap(({ gets }) => gets);
       const transactions = rounds.flatMap(({ transactions }) => transactions);
       const failures = sum(rounds.map(({ failures }) => failures));
-      return [count(rate), both(puts), both(gets), both(transactions, roundTrip), count(failures)];
+      return [
+        count(rate),
+        both(puts),
+        both(gets),
+        rise(at, "puts"),
+        rise(at, "gets"),
+        both(transactions, roundTrip),
+        count(failures),
+      ];
     }),
   );
 }

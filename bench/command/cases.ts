@@ -28,6 +28,7 @@ export const cases = {
   changes: "how long writes pause during membership and placement changes",
   "replace-node": "time to replace a lost node that held gigabytes",
   traffic: "packets and bytes per put and idle node with 3 to 100 regions, on a virtual clock",
+  "lone-transaction": "packets of one transaction for two regions, on a virtual clock",
   "call-path": "CPU time of local and forwarded puts, gets and watch events",
   quotas: "CPU time that a quota for 50 000 tenants adds to a put, and what tenants still share",
   phases: "CPU time that timing the phases and sampling the keys adds to a put",

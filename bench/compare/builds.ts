@@ -1,7 +1,8 @@
 /** The executables that are compared. */
-import { existsSync, statSync } from "node:fs";
+import { existsSync, statSync, unlinkSync } from "node:fs";
 import { join, resolve } from "node:path";
 import process from "node:process";
+import { open } from "../../mod.ts";
 import { OlderRelease } from "../../tests/harness/older_release.ts";
 import { compilerFlags, layoutFlags, withoutMarksFlag } from "../../tools/compiler.ts";
 import { run } from "../../tools/release/run.ts";
@@ -11,6 +12,7 @@ import { progress } from "../report/results.ts";
 export const lastRelease = { version: "0.5.0", commit: "60425176" } as const;
 
 const root = join(import.meta.dir, "../..");
+const revisionOf = (what: string): string => what === lastRelease.version ? lastRelease.commit : what;
 
 /** `what`: an executable, a built checkout, the last release's version, or a commit, which is built once. */
 export async function executableOf(what: string): Promise<string> {
@@ -19,7 +21,7 @@ export async function executableOf(what: string): Promise<string> {
     if (!existsSync(file)) usageError(`run npm run build in ${what} first`);
     return Bun.which(resolve(file)) ?? usageError(`${file} is not executable. Unpack it, or use chmod +x`);
   }
-  const revision = what === lastRelease.version ? lastRelease.commit : what;
+  const revision = revisionOf(what);
   if (!OlderRelease.exists(revision)) {
     usageError(`"${what}" is no file, directory or commit. In a shallow clone, run git fetch --unshallow`);
   }
@@ -29,11 +31,36 @@ export async function executableOf(what: string): Promise<string> {
   if (!existsSync(file)) {
     progress(`building ${what}`);
     await using source = await OlderRelease.of(commit);
+    // The compiler checks types, and those of today's packages may not fit.
+    unlinkSync(join(source.directory, "node_modules"));
+    await run(["npm", "ci", "--ignore-scripts"], { cwd: source.directory });
     await run([process.execPath, "build.ts", "--only", "binary", "--out", directory], {
       cwd: source.directory,
     });
   }
   return file;
+}
+
+/** Another build, with the library of its own source. A bare executable gets this checkout's. */
+export interface Release extends AsyncDisposable {
+  /** Its version. */
+  readonly title: string;
+  readonly command: readonly string[];
+  readonly open: typeof open;
+}
+
+/** `what`: as for `executableOf`. */
+export async function releaseOf(what: string): Promise<Release> {
+  const command = [await executableOf(what)];
+  const title = /\d+\.\d+\S*/.exec(await run([...command, "--version"]))![0];
+  const source = existsSync(what) ? null : await OlderRelease.of(revisionOf(what));
+  const library = resolve(source?.directory ?? what, "mod.ts");
+  return {
+    title,
+    command,
+    open: existsSync(library) ? (await import(library)).open : open,
+    [Symbol.asyncDispose]: async () => await source?.[Symbol.asyncDispose](),
+  };
 }
 
 /** Builds this checkout with a planted cost of 5 %. */

@@ -1,4 +1,5 @@
 /** What an experiment is: a measurement that yields plain data, and a report that is a function of that data alone. */
+import type { Release } from "../compare/builds.ts";
 import { median } from "../report/statistics.ts";
 import { count, decimal } from "../report/table.ts";
 import type { Comparison, Lineup } from "./peers.ts";
@@ -12,6 +13,8 @@ export interface Experiment<Data> {
   /** What the paper did and found, if it has this experiment. The others are on the performance page. */
   readonly paper?: string;
   readonly method: string;
+  /** It runs on virtual time, so a busy machine does not distort it. */
+  readonly isSimulated?: boolean;
   /** The result is saved as JSON. */
   measure(settings: Settings): Promise<Data>;
   report(data: Data): Report;
@@ -23,6 +26,8 @@ export interface Settings {
   readonly dir: string;
   /** Starts a Carillon node. */
   readonly command: readonly string[];
+  /** Another release, for the experiments that can compare with one. */
+  readonly against?: Release | undefined;
   /** A duration in milliseconds, from its seconds in the full and the quick form. */
   ms(full: number, quick: number): number;
   /** The size of a data set, from that of the full and the quick form. */

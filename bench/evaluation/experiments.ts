@@ -2,8 +2,10 @@
 import { baseline } from "./baseline.ts";
 import type { Experiment } from "./experiment.ts";
 import { failover } from "./failover.ts";
+import { globalRing } from "./global_ring.ts";
 import { horizontal } from "./horizontal.ts";
 import { horizontalLatency } from "./horizontal_latency.ts";
+import { horizontalPackets } from "./horizontal_packets.ts";
 import { hotKeys } from "./hot_keys.ts";
 import { jobs } from "./jobs.ts";
 import { log } from "./log.ts";
@@ -33,6 +35,8 @@ export const experiments: readonly Experiment<unknown>[] = [
   baseline,
   vertical,
   horizontal,
+  globalRing,
+  horizontalPackets,
   horizontalLatency,
   recovery,
 ];

@@ -46,7 +46,7 @@ interface Data {
 export const horizontalLatency: Experiment<Data> = {
   name: "horizontal-latency",
   title: "Horizontal scaling: latency",
-  seconds: { full: 170, quick: 40 },
+  seconds: { full: 120, quick: 40 },
   paper: "More regions do not hurt local latency, except for the wait for the global ring.",
   method:
     `The clusters of [Horizontal scaling](#horizontal-scaling) run one at a time, without caps. Each region gets ${perSecond} commands per second, in bursts. A round counts only if the
@@ -56,12 +56,13 @@ machine is at most ${100 * busyMax} % busy.`,
 };
 
 async function measure(settings: Settings): Promise<Data> {
-  const timing = { leadMs: settings.ms(1, 0.5), measureMs: settings.ms(6, 2) };
+  const timing = { leadMs: settings.ms(1, 0.5), measureMs: settings.ms(4, 2) };
   const clusters = merges.flatMap((merge) =>
     [1, regionNames.length].map((regions) => ({
       merge,
       regions,
-      rows: (regions === 1 ? [0] : [0, 10]).map((crossPercent) => ({
+      // With cross-region commands too, the global ring leaves the machine too busy.
+      rows: (regions === 1 || merge === "rr" ? [0] : [0, 10]).map((crossPercent) => ({
         merge,
         regions,
         crossPercent,

@@ -89,7 +89,7 @@ function prepare(out: string, experiments: readonly Experiment<unknown>[]): Sect
 /** Whether a resumed evaluation can keep the saved run: it has this form, the machine was idle, and the page can show it. */
 export function isReusable(out: string, experiment: Experiment<unknown>, form: Form): boolean {
   const run = load(out, experiment).result?.run;
-  return run !== undefined && run.busy <= busyMax &&
+  return run !== undefined && !isDistorted(experiment, run) &&
     Object.entries(form).every(([field, value]) => run[field as keyof Form] === value);
 }
 
@@ -104,6 +104,8 @@ function load(out: string, experiment: Experiment<unknown>): Section {
   }
 }
 
+const isDistorted = ({ isSimulated }: Experiment<unknown>, { busy }: Run): boolean =>
+  !isSimulated && busy > busyMax;
 const joined = (blocks: readonly string[]): string => blocks.filter((block) => block !== "").join("\n\n");
 const pageOf = ({ experiment }: Section): string => experiment.paper === undefined ? usersPage : paperPage;
 const anchorOf = ({ experiment }: Section): string =>
@@ -218,14 +220,19 @@ function conditions(sections: readonly Section[]): string[] {
   ];
 }
 
-function describe(out: string, { experiment: { name, title, paper, method }, result }: Section): string[] {
+function describe(out: string, { experiment, result }: Section): string[] {
+  const { name, title, paper, method } = experiment;
   const head = [`## ${title}`, paper === undefined ? "" : `**The paper.** ${paper}`, `**Method.** ${method}`];
   if (result === null) return [...head, `No results are saved. Run \`npm run evaluate -- --only ${name}\`.`];
   const { run, report } = result;
   const warning = `**The machine was ${
     count(run.busy * 100)
   } % busy before this run, which distorts its figures.**`;
-  const notes = [report.run, ...report.lineup?.absent ?? [], ...run.busy > busyMax ? [warning] : []];
+  const notes = [
+    report.run,
+    ...report.lineup?.absent ?? [],
+    ...isDistorted(experiment, run) ? [warning] : [],
+  ];
   return [
     ...head,
     `**Results** ([data](${folder}/${name}.json)): ${notes.join(" ")}`,

@@ -1,8 +1,6 @@
 /** Makes the disk of some servers as slow as the paper's, by delaying their syncs and nothing else. */
 import { readFileSync, writeFileSync } from "node:fs";
-import { mkdtemp } from "node:fs/promises";
-import { join } from "node:path";
-import { run } from "../../tools/release/run.ts";
+import { compilePreload } from "./preload.ts";
 
 /** About one rotation of the paper's disks, at 7 200 rpm. */
 export const syncDelayMs = 8;
@@ -18,13 +16,7 @@ export interface SlowSyncs {
 
 /** Compiles the library into a new directory below `parent`, which the caller removes. */
 export async function slowSyncs(parent: string): Promise<SlowSyncs> {
-  if (Bun.which("cc") === null) {
-    throw new Error("Cannot delay syncs: there is no C compiler. Install one with `apt-get install gcc`");
-  }
-  const directory = await mkdtemp(join(parent, "slow-syncs-"));
-  const [library, shared] = [join(directory, "slow_syncs.so"), join(directory, "shared")];
-  const source = join(import.meta.dirname!, "../programs/slow_syncs.c");
-  await run(["cc", "-O2", "-shared", "-fPIC", "-o", library, source, "-ldl"]);
+  const { library, shared } = await compilePreload("slow_syncs", parent, "delay syncs");
   // The delay in microseconds, and the count.
   writeFileSync(shared, new Uint32Array(2));
   return {

@@ -16,6 +16,8 @@ export interface Tally {
   done: number;
   failed: number;
   isOver: boolean;
+  /** The error of the first call that failed. */
+  cause?: string;
 }
 
 export interface Subject {
@@ -30,6 +32,7 @@ export interface Sample {
   readonly quotas: readonly number[];
   /** The share of the machine that all clusters of this run and the load generator have used. */
   readonly machine: number;
+  /** From the start of the load until its last call has ended. */
   readonly failed: number;
 }
 
@@ -88,20 +91,20 @@ export async function measureCapped(
 ): Promise<Pair[]> {
   const pids = subjects.flatMap(({ pids }) => pids);
   const tallies = subjects.map((): Tally => ({ done: 0, failed: 0, isOver: false }));
-  const measure = async (): Promise<Sample[]> => {
+  const measure = async (): Promise<Omit<Sample, "failed">[]> => {
     await Bun.sleep(leadMs);
-    for (const tally of tallies) Object.assign(tally, { done: 0, failed: 0 });
+    for (const tally of tallies) tally.done = 0;
     const [generator, meters] = [cpuMeter(process.pid), subjects.map(({ pids }) => pids.map(cpuMeter))];
-    const startedAt = performance.now();
+    // Unlike `performance.now`, this clock is never slowed.
+    const startedAt = Bun.nanoseconds();
     await Bun.sleep(measureMs);
-    const seconds = (performance.now() - startedAt) / 1_000;
+    const seconds = (Bun.nanoseconds() - startedAt) / 1e9;
     const cores = meters.map((nodes) => nodes.map((used) => used() / seconds));
     const machine = (sum(cores.flat()) + generator() / seconds) / availableParallelism();
-    return tallies.map(({ done, failed }, at) => ({
+    return tallies.map(({ done }, at) => ({
       perSecond: done / seconds,
       quotas: cores[at]!.map((used) => used / share),
       machine,
-      failed,
     }));
   };
   caps.set(pids, share);
@@ -109,6 +112,7 @@ export async function measureCapped(
     for (const tally of tallies) tally.isOver = true;
     caps.set(pids, null);
   });
-  const [samples] = await Promise.all([measured, ...subjects.map(({ load }, at) => load(tallies[at]!))]);
+  const [rates] = await Promise.all([measured, ...subjects.map(({ load }, at) => load(tallies[at]!))]);
+  const samples = rates.map((rate, at) => ({ ...rate, failed: tallies[at]!.failed }));
   return samples.slice(1).map((sample) => ({ ...sample, reference: samples[0]! }));
 }

@@ -127,6 +127,7 @@ export async function saturate(site: Site, mix: Mix, inFlightMax: number, tally:
       } catch (error) {
         if (!isOverload(error)) throw error;
         tally.failed++;
+        tally.cause ??= String(error);
         await site.sleep(50);
       }
       inFlight--;
