@@ -4,7 +4,7 @@ import { open } from "../../mod.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { RealCluster, type RealNode } from "../harness/real_cluster.ts";
 import { until } from "../harness/until.ts";
-import { restart, stop } from "./kit.ts";
+import { accepted, restart, stop, testMs } from "./kit.ts";
 
 const groups = [
   '[groups.first]\nacceptors = ["n1"]\nkeys = { to = "m" }',
@@ -21,16 +21,16 @@ needsRelease("c2bd5cb")(
     {
       await using earlier = await (await older.library()).open(n2.url);
       const log = earlier.log("old");
-      await log.create({ group: "third" });
-      await log.delete({ idempotencyKey: "once" });
-      await log.create({ group: "second", retention: { records: 9 } });
+      await accepted(() => log.create({ group: "third" }));
+      await accepted(() => log.delete({ idempotencyKey: "once" }));
+      await accepted(() => log.create({ group: "second", retention: { records: 9 } }));
     }
     await restart(cluster.nodes);
     await using client = await open(n2.url);
     const old = client.log("old");
     // These are created while the catalog moves.
     for (const node of cluster.nodes) {
-      await client.log(`at-${node.name}`).create({ group: "second" });
+      await accepted(() => client.log(`at-${node.name}`).create({ group: "second" }));
     }
     const { body } = await fetch(`${n3.url}/v1/order?groups=first&after=${"0".repeat(20)}`);
     for await (const text of body!.pipeThrough(new TextDecoderStream())) {
@@ -39,18 +39,23 @@ needsRelease("c2bd5cb")(
       }
     }
     // This one completes the move, if that is still under way.
-    await client.log("moved").create({ group: "second" });
-    expect(await old.delete({ idempotencyKey: "once" })).toMatchObject({ replayed: true });
+    await accepted(() => client.log("moved").create({ group: "second" }));
+    expect(await accepted(() => old.delete({ idempotencyKey: "once" }))).toMatchObject({ replayed: true });
 
     await n1.kill();
     await stop(n3);
     n3.start();
     await until("n3 serves the log", () => fetch(`${n3.url}/v1/logs/old`).then(({ ok }) => ok, () => false));
     await using restarted = await open(n3.url);
-    expect(await restarted.log("new").create()).toMatchObject({ created: true, group: "third" });
-    expect(await client.log("new").append("x")).toMatchObject({ ok: true });
-    expect(await restarted.log("moved").delete({ idempotencyKey: "twice" })).toMatchObject({ existed: true });
-    expect(await restarted.logs()).toMatchObject([
+    expect(await accepted(() => restarted.log("new").create())).toMatchObject({
+      created: true,
+      group: "third",
+    });
+    expect(await accepted(() => client.log("new").append("x"))).toMatchObject({ ok: true });
+    expect(await accepted(() => restarted.log("moved").delete({ idempotencyKey: "twice" }))).toMatchObject({
+      existed: true,
+    });
+    expect(await accepted(() => restarted.logs())).toMatchObject([
       { name: "at-n1" },
       { name: "at-n2" },
       { name: "at-n3" },
@@ -58,5 +63,5 @@ needsRelease("c2bd5cb")(
       { name: "old", group: "second", generation: 1, retention: { records: 9 } },
     ]);
   },
-  180_000,
+  testMs,
 );

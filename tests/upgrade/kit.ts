@@ -43,6 +43,20 @@ export async function allLinked(nodes: readonly RealNode[]): Promise<void> {
   }
 }
 
+/**
+ * Repeats a call while it is refused without effect. A node can be ready before the groups of other nodes and the
+ * configuration group have a coordinator, and a client gives up after asking each node once.
+ */
+export async function accepted<T extends object>(call: () => Promise<T>): Promise<T> {
+  let refusal: unknown;
+  return await until(() => `a call is accepted after ${refusal}`, () =>
+    call().catch((error) => {
+      if (!error.retryable || error.outcome !== "none") throw error;
+      refusal = error;
+      return null;
+    }), patientMs);
+}
+
 /** Deletes all that a stopped node has stored, except its key. */
 export function wipe({ directory }: RealNode): void {
   for (const name of readdirSync(directory).filter((one) => one !== "node.key")) {

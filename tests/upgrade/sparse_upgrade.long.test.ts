@@ -4,7 +4,7 @@ import { open } from "../../mod.ts";
 import { needsRelease, OlderRelease } from "../harness/older_release.ts";
 import { RealCluster, type RealNode } from "../harness/real_cluster.ts";
 import { until } from "../harness/until.ts";
-import { restart, statusAt } from "./kit.ts";
+import { accepted, restart, statusAt, testMs } from "./kit.ts";
 
 /** How far the node has the log of each group. */
 async function decidedAt(node: RealNode): Promise<number[]> {
@@ -27,7 +27,7 @@ needsRelease("c2bd5cb")(
     const writeAt = async (node: RealNode, keys: readonly string[], connect = open): Promise<void> => {
       await using client = await connect(node.url);
       for (const key of keys) {
-        await client.kv.put(key, node.name);
+        await accepted(() => client.kv.put(key, node.name));
         expect((await client.kv.get(key))?.text()).toBe(node.name);
       }
     };
@@ -52,5 +52,5 @@ needsRelease("c2bd5cb")(
     await writeAt(n4, ["z"]);
     expect((await decidedAt(n4))[0]).toBe(0);
   },
-  120_000,
+  testMs,
 );
