@@ -14,12 +14,13 @@ async function visibleThrough(cluster: RecordedCluster, at: Name): Promise<Recor
   const visible: Record<string, string> = {};
   for (const [what, send, contains] of forwardedRequests(cluster, at)) {
     cluster.takeRecording();
-    const response = await send();
-    expect([what, response.ok, await response.text()]).toEqual([
-      what,
-      true,
-      expect.stringContaining(contains),
-    ]);
+    // A pause of this process can break a link. What the failed attempts have sent is examined too.
+    const { ok, text } = await until(`${what} reaches its node`, async () => {
+      const response = await send();
+      const text = await response.text();
+      return response.status !== 502 && { ok: response.ok, text };
+    });
+    expect([what, ok, text]).toEqual([what, true, expect.stringContaining(contains)]);
     visible[what] = cluster.takeRecording().visible.join();
   }
   return visible;
