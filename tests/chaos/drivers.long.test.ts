@@ -47,7 +47,7 @@ for (const link of ["udp", "h2", "auto"] satisfies LinkDriver[]) {
 }
 
 test("nodes on Deno", async () => await underLoad("Deno", { command: denoCommand }));
-test("nodes on Node", async () => await underLoad("Node", { command: nodeCommand() }), 90_000);
+test("nodes on Node", async () => await underLoad("Node", { command: nodeCommand() }));
 test("a Bun, a Deno and a Node node in one cluster", async () => {
   await underLoad("Bun, Deno and Node", { commands: [builtCommand(), denoCommand, nodeCommand()] });
-}, 90_000);
+});

@@ -2,14 +2,11 @@
 import type { RealCluster, RealNode } from "../harness/real_cluster.ts";
 import { elapse, until } from "../harness/until.ts";
 import { Load, logName } from "./load.ts";
-import { request } from "./request.ts";
+import { type Reply, request } from "./request.ts";
 
 /** Starts a load, and waits for its first writes. */
 export async function startLoad(cluster: RealCluster, thinkMs?: number): Promise<Load> {
-  const reply = await request(`${cluster.nodes[0]!.url}/v1/logs/${logName}`, { method: "PUT" });
-  if (reply.kind !== "answer" || reply.status > 201) {
-    throw new Error(`Cannot create the log: ${JSON.stringify(reply)}`);
-  }
+  await put(`${cluster.nodes[0]!.url}/v1/logs/${logName}`);
   const load = new Load(cluster.nodes.map(({ url }) => url), thinkMs);
   await acknowledged(cluster, load, 50, 15_000);
   return load;
@@ -130,10 +127,18 @@ export async function killAll(cluster: RealCluster, load: Load): Promise<number>
 export async function caughtUp(cluster: RealCluster, node: RealNode, timeoutMs = 15_000): Promise<void> {
   const other = cluster.nodes.find((candidate) => candidate !== node)!;
   const value = `mark ${performance.now()}`;
-  const written = await request(`${other.url}/v1/kv/mark`, { method: "PUT", body: value });
-  if (written.kind !== "answer") throw new Error(`Cannot write a mark at ${other.name}: ${written.reason}`);
+  await put(`${other.url}/v1/kv/mark`, value);
   await until(`a local read at ${node.name} returns "${value}"`, async () => {
     const reply = await request(`${node.url}/v1/kv/mark?consistency=local`);
     return reply.kind === "answer" && reply.body === value;
   }, timeoutMs);
+}
+
+/** Repeats the request until it succeeds. On a busy machine, a ready node may still be connecting or electing. */
+async function put(url: string, body?: string): Promise<void> {
+  let reply: Reply;
+  await until(() => `PUT ${url} succeeds: ${JSON.stringify(reply)}`, async () => {
+    reply = await request(url, { method: "PUT", body: body ?? null });
+    return reply.kind === "answer" && reply.status < 300;
+  });
 }
