@@ -150,6 +150,7 @@ export class DiskJournal implements Journal {
         this.#bytesSinceRebaseBefore = this.#sizeFrom(state.base, tail.segment) + tail.offset;
       }
       await this.#space.start(names, numbers.length > 1);
+      superblock.files = this.#space;
       this.#recovered = true;
       this.#damages += damage.length;
       this.#scrub.start();
@@ -326,7 +327,7 @@ export class DiskJournal implements Journal {
 
   get isStalled(): boolean {
     const { busy, end, written } = this.#pipeline;
-    return this.#space.isWaiting && busy && end.segment > written.segment;
+    return this.#space.isWriteWaiting || this.#space.isWaiting && busy && end.segment > written.segment;
   }
 
   get bytesWritten(): number {

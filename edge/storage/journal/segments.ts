@@ -134,7 +134,7 @@ export class Segments {
       );
     }
     this.#making.delete(number);
-    return await this.#disk.open(segmentName(number));
+    return await this.#space.open(segmentName(number));
   }
 
   /** See `Journal.retire`. */

@@ -5,7 +5,7 @@
  * unacknowledged.
  */
 import type { Millis } from "../../../core/ids.ts";
-import type { Clock, Disk } from "../../runtime.ts";
+import type { Clock, Disk, DiskFile } from "../../runtime.ts";
 import { isDiskFull } from "../../runtime/system_errors.ts";
 import { paceBehindJournal } from "./pace.ts";
 import { reuse, Spares } from "./spares.ts";
@@ -48,10 +48,11 @@ export class Space {
   #queued = 0;
   /** Segments are created in order, however long one of them waits, because recovery treats a gap as damage. */
   #made: Promise<void> = Promise.resolve();
-  #isWaiting = false;
+  /** The files and the writes that wait for space. */
+  readonly #waiting = { files: 0, writes: 0 };
   readonly #onWaiting = new Set<() => void>();
   #cancel: () => void = () => {};
-  #endPause: () => void = () => {};
+  readonly #pauses = new Set<() => void>();
   #hasStoppedWaiting = false;
   #closed = false;
 
@@ -62,7 +63,12 @@ export class Space {
 
   /** A file is waiting for space, and the reserve is exhausted. */
   get isWaiting(): boolean {
-    return this.#isWaiting;
+    return this.#waiting.files > 0 || this.isWriteWaiting;
+  }
+
+  /** The same, for a write to a file that exists. */
+  get isWriteWaiting(): boolean {
+    return this.#waiting.writes > 0;
   }
 
   /** Only the journal's own part of the reserve is left. */
@@ -108,7 +114,25 @@ export class Space {
    * called.
    */
   make(file: string, bytes: number): Promise<void> {
-    return this.#inOrder(() => this.#make(file, bytes).finally(() => this.#isWaiting = false));
+    return this.#inOrder(() => this.#make(file, bytes));
+  }
+
+  /**
+   * Opens a file whose writes wait for space too, since a copy-on-write file system needs some to overwrite a sector.
+   * Repeating a whole write is safe. Repeating a sync is not, so its failure stays fatal.
+   */
+  async open(name: string): Promise<DiskFile> {
+    const file = await this.#options.disk.open(name);
+    const waiting = (method: "write" | "commit"): DiskFile["write"] => (offset, bytes, done) =>
+      file[method](offset, bytes, (error) => {
+        if (!isDiskFull(error)) return done(error);
+        const again = (): Promise<void> =>
+          new Promise((resolve, reject) =>
+            file[method](offset, bytes, (error) => error ? reject(error) : resolve())
+          );
+        this.#untilItFits("writes", again).then(() => done(null), done);
+      });
+    return { ...file, write: waiting("write"), commit: waiting("commit") };
   }
 
   #inOrder(make: () => Promise<void>): Promise<void> {
@@ -117,24 +141,34 @@ export class Space {
     return made;
   }
 
-  async #make(file: string, bytes: number): Promise<void> {
-    for (;;) {
-      try {
-        return await this.#serialized(() => this.#preallocate(file, bytes));
-      } catch (error) {
-        if (!isDiskFull(error)) throw error;
-        if (await this.releaseReserve()) continue;
-        this.#isWaiting = true;
-        for (const notify of this.#onWaiting) notify();
-        if (!await this.#pause()) throw error;
+  #make(file: string, bytes: number): Promise<void> {
+    return this.#untilItFits("files", () => this.#serialized(() => this.#preallocate(file, bytes)));
+  }
+
+  async #untilItFits(kind: "files" | "writes", attempt: () => Promise<void>): Promise<void> {
+    let isWaiting = false;
+    try {
+      for (;;) {
+        try {
+          return await attempt();
+        } catch (error) {
+          if (!isDiskFull(error)) throw error;
+          if (await this.releaseReserve()) continue;
+          if (!isWaiting) this.#waiting[kind]++;
+          isWaiting = true;
+          for (const notify of this.#onWaiting) notify();
+          if (!await this.#pause()) throw error;
+        }
       }
+    } finally {
+      if (isWaiting) this.#waiting[kind]--;
     }
   }
 
   /** Resolves when `made` does, or as soon as a file has to wait for space. */
   unlessWaiting(made: Promise<void>): Promise<void> {
     return new Promise((resolve, reject) => {
-      if (this.#isWaiting) resolve();
+      if (this.isWaiting) resolve();
       else this.#onWaiting.add(resolve);
       void made.then(resolve, reject).then(() => this.#onWaiting.delete(resolve));
     });
@@ -158,7 +192,14 @@ export class Space {
   makeOrReuse(file: string, bytes: number): Promise<void> {
     const spare = this.#spares.take();
     if (spare === null) return this.make(file, bytes);
-    return this.#inOrder(() => reuse(this.#options.disk, spare, file, bytes));
+    const { disk } = this.#options;
+    return this.#inOrder(() =>
+      reuse(disk, spare, file, bytes).catch(async (error: unknown) => {
+        if (!isDiskFull(error)) throw error;
+        await disk.remove((await disk.list()).includes(spare) ? spare : file);
+        await this.#make(file, bytes);
+      })
+    );
   }
 
   /** Releases a standard-size segment, which is kept as a spare or deleted. */
@@ -173,7 +214,7 @@ export class Space {
   /** Stops waiting for space. Files that do not fit now are not created. */
   stopWaiting(): void {
     this.#hasStoppedWaiting = true;
-    this.#endPause();
+    for (const end of this.#pauses) end();
   }
 
   async close(): Promise<void> {
@@ -198,11 +239,13 @@ export class Space {
     if (this.#hasStoppedWaiting) return Promise.resolve(false);
     const { clock } = this.#options;
     return new Promise((resolve) => {
-      const cancel = clock.wakeAt(clock.now().mono + probeMs, () => resolve(true));
-      this.#endPause = () => {
+      const end = (): void => {
         cancel();
+        this.#pauses.delete(end);
         resolve(true);
       };
+      const cancel = clock.wakeAt(clock.now().mono + probeMs, end);
+      this.#pauses.add(end);
     });
   }
 
@@ -227,7 +270,7 @@ export class Space {
     const { disk, reserveBytes, pieceBytes } = this.#options;
     this.#isDelayed = false;
     if (this.#closed || reserveBytes === 0) return;
-    if (this.#isWaiting) return this.#probeAfter(probeMs);
+    if (this.isWaiting) return this.#probeAfter(probeMs);
     try {
       if (this.#pieces.length > (this.#reserved ? this.#wanted : 0)) await disk.remove(this.#pieces.pop()!);
       else if (!this.#reserved) {

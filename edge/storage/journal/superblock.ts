@@ -43,7 +43,9 @@ export class Superblock {
   state: SuperblockState;
   /** The directory is new: it had no superblock. */
   readonly fresh: boolean;
-  readonly #tools: Pick<Tools, "disk" | "crc32">;
+  /** Opens the file for an update. A running journal sets one that waits for space. */
+  files: Pick<Disk, "open">;
+  readonly #crc32: Crc32;
   /** The copies that were unreadable when the superblock was read. */
   readonly damagedCopies: readonly number[];
   /** The format found on disk. Updates write the current format. */
@@ -60,7 +62,8 @@ export class Superblock {
     damagedCopies: readonly number[] = [],
     found = format,
   ) {
-    this.#tools = tools;
+    this.files = tools.disk;
+    this.#crc32 = tools.crc32;
     this.damagedCopies = damagedCopies;
     this.format = found;
     this.state = state;
@@ -91,8 +94,8 @@ export class Superblock {
 
   /** Syncs after each step. */
   async #write(state: SuperblockState, steps: readonly (readonly number[])[]): Promise<void> {
-    const { disk, crc32 } = this.#tools;
-    const file = await disk.open(superblockFile);
+    const crc32 = this.#crc32;
+    const file = await this.files.open(superblockFile);
     try {
       for (const step of steps) {
         await Promise.all(

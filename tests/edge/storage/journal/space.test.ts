@@ -171,3 +171,26 @@ test("an I/O error is not a full disk: it is not retried, and the reserve stays"
   expect([first.full, await disk.size("reserve")]).toEqual([[], reserveBytes]);
   await first.journal.close();
 });
+
+const noSpace = Object.assign(new Error("ENOSPC: no space left on device"), { code: "ENOSPC" });
+
+test("on a full copy-on-write file system, records and the superblock use the reserve and then wait", async () => {
+  const disk = new FaultyDisk();
+  const clock = new HandClock();
+  const { journal, failures, full } = await opened(disk, clock);
+  await append(journal, accept(1, 1));
+  disk.failWrite = noSpace;
+  let done = 0;
+  const writes = [append(journal, accept(1, 2)), journal.markCluster("one")].map((write) =>
+    write.then(() => done++)
+  );
+  await clock.pass(5_000);
+  expect([done, failures, full, journal.isStalled]).toEqual([0, [], [true], true]);
+  expect(await disk.list()).not.toContain("reserve");
+  disk.failWrite = null;
+  await clock.pass(3_000);
+  await Promise.all(writes);
+  expect([failures, full, journal.isStalled]).toEqual([[], [true, false], false]);
+  const again = await open(disk.losePower(() => 0), { segmentBytes, clock: new HandClock() });
+  expect([again.records, again.journal.clusterId]).toEqual([[accept(1, 1), accept(1, 2)], "one"]);
+});
