@@ -220,6 +220,13 @@ export class CoreNode {
     for (const group of this.#groups.values()) group.rejoining.replaceJournal(lost);
   }
 
+  /** Like `forget`, if only the newest records may be lost. The node keeps its logs. */
+  loseEnd(): void {
+    assert(!this.#started, "Cannot lose the journal's end: the node has been stepped");
+    this.#context.incarnations.forget();
+    for (const group of this.#groups.values()) group.rejoining.forget("truncated");
+  }
+
   /** Call before `forget` if the journal is unconfirmed: see `Standing`. */
   distrust(): void {
     assert(!this.#started, "Cannot distrust the journal: the node has been stepped");

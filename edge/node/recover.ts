@@ -76,6 +76,7 @@ export async function recoverNode(options: RecoverOptions, events: JournalEvents
     if (journal.level < baseLevel && writesAlone(options)) await journal.markLevel(currentLevel);
     if (distrustsEmpty(options) && await isUnconfirmed(disk, recovery)) core.distrust();
     if (recovery.rejoining) core.forget(recovery.lost);
+    else if (recovery.truncated) core.loseEnd();
     for (const { id } of allGroups(topology)) {
       core.restoreTrimmed(id, journal.oldest(id) - 1, recovery.damage.length > 0);
     }
@@ -195,7 +196,12 @@ function isReplicated({ topology, self }: RecoverOptions): boolean {
   return topology.groups.every(({ acceptors, q2 }) => !acceptors.includes(self) || q2 >= 2);
 }
 
-function tellTorn({ records, torn }: Recovery, { log, data }: RecoverOptions): void {
+function tellTorn({ records, torn, truncated }: Recovery, { log, data }: RecoverOptions): void {
+  if (truncated) {
+    return log(
+      `The end of the journal in "${data}" was damaged, and is truncated; the node votes again once all other acceptors have responded`,
+    );
+  }
   if (torn === null) return;
   log(
     `Truncated ${torn.bytes} bytes after byte ${torn.offset} of "${data}/${torn.file}": they were being written when the node stopped (${records} records are intact)`,

@@ -297,7 +297,9 @@ export class RunningNode {
     host.submit({ kind: "wake" });
     const parts = { clock: this.#options.runtime.clock, core, host };
     const onFailure = (error: Error): void => host.crash(error);
-    if (recovery.rejoining) this.#rejoinNoted = noteRejoined(parts, journal).catch(onFailure);
+    if (recovery.rejoining || recovery.truncated) {
+      this.#rejoinNoted = noteRejoined(parts, journal).catch(onFailure);
+    }
   }
 
   /**

@@ -190,16 +190,6 @@ const cluster: readonly Finding[] = [{
   harm: "usability",
   evidence: { kind: "code", file: "edge/client/token.ts", quote: "if (token === refused) throw error;" },
 }, {
-  name: "reused-segment-needs-space",
-  summary:
-    "On a full copy-on-write file system, a write to a recycled journal segment can end the process instead of waiting for space. Found by reading.",
-  harm: "lasting",
-  evidence: {
-    kind: "code",
-    file: "edge/storage/journal/space.ts",
-    quote: "reuse(this.#options.disk, spare, file, bytes)",
-  },
-}, {
   name: "etcd-port-aborts-deno",
   summary:
     "On Deno, an etcd client that sends GOAWAY with open streams may abort the node's process. Deno's `node:http2` has that defect. Unconfirmed on this port: 400 connections did not reproduce it.",
@@ -238,16 +228,6 @@ const cluster: readonly Finding[] = [{
     "After a restart, a node keeps the journal records of a group that it has left in memory and on disk. It cannot tell them from those of a group that it has yet to learn of. It trims the log when it leaves, so whether more than a few remain is unconfirmed.",
   harm: "usability",
   evidence: { kind: "code", file: "core/hosting.ts", quote: "else this.orphans.add(record);" },
-}, {
-  name: "unmarked-tail-passes-as-torn",
-  summary:
-    "If a node crashes within a second of its last batch, and that batch is then damaged, it counts as a torn tail. The node votes again without those votes, so an acknowledged write is lost if its other copy is unreachable. Found by reading.",
-  harm: "lost data",
-  evidence: {
-    kind: "code",
-    file: "edge/storage/journal/pipeline.ts",
-    quote: "const markAfterMs: Millis = 1_000;",
-  },
 }, {
   name: "late-voters-leave-log-behind",
   summary:

@@ -140,14 +140,15 @@ export class SimDisk {
   }
 
   /**
-   * Flips one durable bit and returns its location. Spares the journal's newest writes, because corruption there is
-   * indistinguishable from a torn tail.
+   * Flips one durable bit and returns its location. The journal's newest writes get at most one, because in a recycled
+   * segment more can be indistinguishable from a torn tail.
    */
   flip(prng: Prng): string | null {
     const places = [...this.#files].map(([name, file]) => {
       const young = new Set(
         this.#young.filter((each) => each.file === file).flatMap(({ sectors }) => sectors),
       );
+      if (![...young].some((sector) => file.originals.has(sector))) young.clear();
       return { name, file, old: [...file.safe.keys()].filter((sector) => !young.has(sector)) };
     }).filter(({ old }) => old.length > 0);
     const journal = places.filter(({ name }) => name.startsWith("journal-"));

@@ -1,7 +1,9 @@
 /** Records that are written to the disk together, with one write and one sync. */
 import type { Writer } from "../../codec/bytes.ts";
-import { alignFrame, alignSector, type Crc32, headerBytes, sealFrame } from "./frame.ts";
+import { alignFrame, alignSector, type Crc32, headerBytes, sealFrame, sectorBytes } from "./frame.ts";
 import { encodePayload, type Payload } from "./payload.ts";
+import { batchBytes, sealTrailer } from "./trailer.ts";
+import type { Chain } from "./window.ts";
 
 export type Done = (error: Error | null) => void;
 
@@ -14,6 +16,7 @@ export class Batch {
   readonly offset: number;
   readonly dones: Done[] = [];
   #marks = true;
+  #isSealed = false;
   readonly #writer: Writer;
   /** Start and payload length of each frame. */
   readonly #starts: number[] = [];
@@ -36,7 +39,8 @@ export class Batch {
 
   /** The offset at which the next batch may start. */
   get end(): number {
-    return this.offset + alignSector(this.#writer.length);
+    const { length } = this.#writer;
+    return this.offset + (this.#marks || this.#isSealed ? alignSector(length) : batchBytes(length));
   }
 
   get bytes(): number {
@@ -66,22 +70,35 @@ export class Batch {
     return other.#keep(there);
   }
 
-  /** Fills in all headers and pads to a whole sector. The bytes are valid until the writer is used again. */
+  /**
+   * Fills in all headers, pads to a whole sector and adds the trailer. Returns the bytes, which are valid until the
+   * writer is used again, and the last frame's number and checksum.
+   */
   seal(
     first: number,
     durable: number,
     previous: number,
     crc32: Crc32,
     seed: number,
-  ): { readonly bytes: Uint8Array; readonly crc: number } {
-    this.#writer.skip(alignSector(this.#writer.length) - this.#writer.length);
+  ): Chain & { readonly bytes: Uint8Array } {
+    const { length } = this.#writer;
+    const size = this.end - this.offset;
+    this.#writer.skip(size - length);
+    this.#isSealed = true;
     const bytes = this.#writer.view();
     let crc = previous;
+    let sequence = first - 1;
     for (let index = 0; index < this.records; index++) {
-      const frame = { length: this.#lengths[index]!, sequence: first + index, durable, previous: crc };
+      const frame = { length: this.#lengths[index]!, sequence: ++sequence, durable, previous: crc };
       crc = sealFrame(bytes, this.#starts[index]!, frame, crc32, seed);
     }
-    return { bytes, crc };
+    // A scan stops at a sector without a frame, so a trailer that needs a sector of its own follows an empty one.
+    if (size > alignSector(length)) {
+      const frame = { length: 0, sequence: ++sequence, durable, previous: crc };
+      crc = sealFrame(bytes, size - sectorBytes, frame, crc32, seed);
+    }
+    if (!this.#marks) sealTrailer(bytes, { sequence, length }, crc32, seed);
+    return { bytes, sequence, crc };
   }
 
   /** Returns the payload of the frame at segment offset `offset`, if this batch holds it. */

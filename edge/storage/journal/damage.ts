@@ -25,7 +25,7 @@ const missingReason = "it is missing";
 
 /** Returns the error for damage that prevents a node from starting. */
 export function startupError(
-  { root }: Disk,
+  { root }: Pick<Disk, "root">,
   { file, offset, reason }: Damage,
   where: "at" | "after" = "at",
 ): CarillonError {

@@ -18,7 +18,7 @@ import { type Location, offsetOf, unitOf } from "./locations.ts";
 import { quarantineName, quarantineSegments, removeQuarantined } from "./quarantine.ts";
 import { ReadBack } from "./read_back.ts";
 import { RebaseScheduler } from "./rebase_scheduler.ts";
-import { recover } from "./recovery.ts";
+import { recover, truncatedFile } from "./recovery.ts";
 import { Scrub } from "./scrub.ts";
 import { segmentName, segmentNumbers, Segments } from "./segments.ts";
 import { Space } from "./space.ts";
@@ -135,6 +135,7 @@ export class DiskJournal implements Journal {
         state,
         numbers: numbers.filter((number) => number >= state.base),
         crc32,
+        replicated,
         begin,
         each: (payload, at) => {
           this.#index.note(payload, () => at);
@@ -145,6 +146,7 @@ export class DiskJournal implements Journal {
           each(record);
         },
       });
+      const isTruncated = (await disk.list()).includes(truncatedFile);
       this.#pipeline.begin(state.seed, state.behind, state.base, tail);
       if (tail !== null) {
         this.#bytesSinceRebaseBefore = this.#sizeFrom(state.base, tail.segment) + tail.offset;
@@ -152,9 +154,13 @@ export class DiskJournal implements Journal {
       await this.#space.start(names, numbers.length > 1);
       superblock.files = this.#space;
       this.#recovered = true;
-      this.#damages += damage.length;
+      this.#damages += damage.length + (isTruncated ? 1 : 0);
       this.#scrub.start();
       this.#cleaner.soon();
+      const repaired = [
+        ...superblock.damagedCopies.length > 0 ? [superblockFile] : [],
+        ...tail?.repairs.some(({ wasDamaged }) => wasDamaged) ? [segmentName(tail.segment)] : [],
+      ];
       return {
         journal: state.seed,
         records,
@@ -162,8 +168,9 @@ export class DiskJournal implements Journal {
         fresh: superblock.fresh,
         rejoining: state.rejoining,
         lost: state.incarnation > 1,
+        ...isTruncated && { truncated: true },
         damage,
-        ...(superblock.damagedCopies.length === 0 ? {} : { repaired: [superblockFile] }),
+        ...(repaired.length === 0 ? {} : { repaired }),
       };
     } catch (error) {
       if (error instanceof CarillonError && error.code === "corrupt") this.#refused = error;
@@ -200,7 +207,8 @@ export class DiskJournal implements Journal {
   }
 
   async rejoined(): Promise<void> {
-    const { superblock } = this.#options;
+    const { disk, superblock } = this.#options;
+    if ((await disk.list()).includes(truncatedFile)) await this.#orFail(disk.remove(truncatedFile));
     if (superblock.state.rejoining) await this.#orFail(superblock.update(() => ({ rejoining: false })));
   }
 

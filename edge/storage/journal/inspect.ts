@@ -97,7 +97,16 @@ export async function inspect(disk: Disk, crc32: Crc32): Promise<Inspection> {
       const record = recordOf(payload);
       if (record !== null) groups.note(record);
     };
-    ({ torn } = await readAll({ disk, state, numbers: main, crc32, each, begin }));
+    const replayed = await readAll({ disk, state, numbers: main, crc32, replicated: true, each, begin });
+    if (replayed.isDoubtful) {
+      const file = segmentName(Math.max(replayed.segment, state.base));
+      damage.push(damageAt(file, replayed.end, `record ${replayed.chain.sequence + 1} is unreadable`));
+    } else torn = replayed.torn;
+    for (const { file, offset, wasDamaged } of replayed.repairs) {
+      if (wasDamaged) {
+        damage.push(damageAt(file, offset, "a block is unreadable, and the next start restores it"));
+      }
+    }
   } catch (error) {
     if (!(error instanceof CarillonError) || error.facts.file === undefined) throw error;
     damage.push(...await everyDamage(error, scan, state, main));

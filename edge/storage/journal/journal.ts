@@ -12,7 +12,7 @@ export interface Recovery {
   /** A random number that identifies the journal, also after a move. Absent without a disk. */
   readonly journal?: number;
   readonly records: number;
-  /** An incomplete write of the previous process. It was never acknowledged and has been truncated. */
+  /** An incomplete write of the previous process. It has been truncated. */
   readonly torn: { readonly file: string; readonly offset: number; readonly bytes: number } | null;
   /** The directory was empty. */
   readonly fresh: boolean;
@@ -26,6 +26,8 @@ export interface Recovery {
    * even if the journal is empty.
    */
   readonly lost: boolean;
+  /** The end of the journal was unreadable, and may have been acknowledged. The node rejoins, and keeps its logs. */
+  readonly truncated?: true;
   /** Unreadable locations whose records were dropped. */
   readonly damage: readonly Damage[];
   /** Damaged files that were rewritten without loss. Absent if there are none. */

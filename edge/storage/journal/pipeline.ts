@@ -285,9 +285,15 @@ export class Pipeline {
     const startedAt = clock.now().mono;
     if (!batch.marks) this.#busyAt = startedAt;
     if (batch.offset === 0) segments.begun(batch.segment, { sequence: this.#sequence, crc: this.#crc });
-    const { bytes, crc } = batch.seal(this.#sequence + 1, this.#durable, this.#crc, crc32, this.#seed);
+    const { bytes, sequence, crc } = batch.seal(
+      this.#sequence + 1,
+      this.#durable,
+      this.#crc,
+      crc32,
+      this.#seed,
+    );
     this.#crc = crc;
-    this.#sequence += batch.records;
+    this.#sequence = sequence;
     const written = (error: Error | null): void => {
       if (error) return this.fail(error);
       this.bytesWritten += bytes.byteLength;

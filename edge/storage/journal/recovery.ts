@@ -1,78 +1,97 @@
-/**
- * Replays a journal from its base segment to its last record. What follows the last readable record is either a
- * torn tail (an incomplete write that was never acknowledged) or damage (durable data that has become unreadable).
- * Later frames tell the two apart, because each records how much was durable when it was written.
- */
+/** Replays a journal from its base segment to its last record. tail.ts judges what follows that record. */
 import { CarillonError } from "../../../core/errors.ts";
 import { mark } from "../../../core/mark.ts";
 import type { Disk } from "../../runtime.ts";
 import { damageAt, missing, startupError } from "./damage.ts";
-import { alignSector, type Crc32, headerBytes, sectorBytes } from "./frame.ts";
+import { alignSector, headerBytes, sectorBytes } from "./frame.ts";
 import { decodePayload, type Payload } from "./payload.ts";
 import { type Location, location } from "./locations.ts";
 import { segmentName } from "./segments.ts";
-import { wasSpare } from "./spares.ts";
 import { syncAll, writeAll } from "./superblock.ts";
-import type { SuperblockState } from "./superblock_codec.ts";
-import { type Chain, nextFrame, walk, Window, windowBytes } from "./window.ts";
+import { checkTail, type End, isZero, type Repair, type Rest, type Scanning } from "./tail.ts";
+import { type Chain, walk, Window, windowBytes } from "./window.ts";
 
-export interface Tail {
-  /** The position of the next batch. */
-  readonly segment: number;
+/** An empty file that exists from the truncation of a doubtful tail until the node has rejoined. */
+export const truncatedFile = "truncated";
+
+export interface Tail extends Pick<Replayed, "segment" | "chain" | "marked" | "torn" | "repairs"> {
+  /** The position of the next batch in the segment. */
   readonly offset: number;
-  /** Number and checksum of the last frame. */
-  readonly chain: Chain;
-  /** The last frame is a mark, which proves that everything before it was durable. */
-  readonly marked: boolean;
-  /** The incomplete write that was truncated, if any. */
-  readonly torn: { readonly file: string; readonly offset: number; readonly bytes: number } | null;
 }
 
-export interface Recovering {
+export interface Recovering extends Scanning {
   readonly disk: Disk;
-  readonly state: SuperblockState;
-  /** The segments from `state.base` on, ascending. */
-  readonly numbers: readonly number[];
-  readonly crc32: Crc32;
   readonly each: (payload: Payload, at: Location) => void;
   /** Called before the first record of a segment. */
   readonly begin: (segment: number, capacity: number, before: Chain) => void;
 }
 
-interface End {
-  readonly segment: number;
-  readonly end: number;
+interface Readable extends End {
+  /** The size of the segment. */
   readonly size: number;
-  readonly chain: Chain;
-  readonly marked: boolean;
   /** A sector boundary at or before the first frame that is not proven durable. */
   readonly unproven: number;
 }
 
-/** The remainder of the segment after the last readable record. */
-interface Rest {
-  /** The offset after the last non-zero byte. */
-  readonly dirtyEnd: number;
-  readonly torn: Tail["torn"];
+interface Replayed extends Readable, Omit<Rest, "repair"> {
+  readonly repairs: readonly Repair[];
 }
 
 /** Reads every record without modifying the disk. Throws CarillonError `corrupt`, with file and offset. */
-export async function readAll(recovering: Recovering): Promise<End & Rest> {
-  const { disk, state, numbers, crc32, each, begin } = recovering;
+export async function readAll(recovering: Recovering): Promise<Replayed> {
+  const { disk, state, numbers } = recovering;
   numbers.forEach((number, index) => {
     if (number !== state.base + index) throw startupError(disk, missing(segmentName(state.base + index)));
   });
-  let last: End = { segment: 0, end: 0, size: 0, chain: state.behind, marked: true, unproven: 0 };
+  let last: Readable = { segment: 0, end: 0, size: 0, chain: state.behind, marked: true, unproven: 0 };
+  const repairs: Repair[] = [];
+  for (;;) {
+    const repaired = { ...recovering, disk: withRepairs(disk, repairs) };
+    last = await replay(repaired, last);
+    const { repair, ...rest } = await checkTail(repaired, last);
+    if (repair === null) return { ...last, ...rest, repairs };
+    repairs.push(repair);
+  }
+}
+
+/**
+ * Like `readAll`, but also deletes empty segments and prepares the last one for appends. Returns null for an empty
+ * journal.
+ */
+export async function recover(recovering: Recovering): Promise<Tail | null> {
+  const { disk, numbers } = recovering;
+  const replayed = await readAll(recovering);
+  const { segment, end, chain, marked, torn, repairs } = replayed;
+  // The evidence is about to be erased, and the next process must not vote on the shorter log either.
+  if (replayed.isDoubtful) await disk.replace(truncatedFile, new Uint8Array(0));
+  for (const number of numbers) if (number > segment) await disk.remove(segmentName(number));
+  if (segment === 0) return null;
+  MARK: mark?.("repair: the journal has a torn tail", torn !== null);
+  await rewriteTail(withRepairs(disk, repairs), replayed);
+  return { segment, offset: alignSector(end), chain, marked, torn, repairs };
+}
+
+export function wholeSectors(bytes: number): number {
+  return Math.floor(bytes / sectorBytes) * sectorBytes;
+}
+
+/** Reads the records that follow `last`. */
+async function replay(
+  { disk, state, numbers, crc32, each, begin }: Scanning & Omit<Recovering, "disk">,
+  last: Readable,
+): Promise<Readable> {
   for (const segment of numbers) {
+    if (segment < last.segment) continue;
     const size = await disk.size(segmentName(segment));
     const file = await disk.open(segmentName(segment));
     const before = last.chain;
-    let begun = false;
+    const isResumed = segment === last.segment;
+    let begun = isResumed;
     const records: { readonly sequence: number; readonly end: number }[] = [];
     try {
       const walked = await walk(
         new Window(file, size),
-        0,
+        isResumed ? last.end : 0,
         before,
         state.seed,
         crc32,
@@ -83,6 +102,7 @@ export async function readAll(recovering: Recovering): Promise<End & Rest> {
           each(decode(bytes, at), location(segment, at));
         },
       );
+      if (walked.end === 0 && isResumed) continue;
       if (walked.end === 0) break;
       if (!begun) begin(segment, wholeSectors(size), before);
       // The first unproven frame may be a mark, which is no record.
@@ -93,7 +113,7 @@ export async function readAll(recovering: Recovering): Promise<End & Rest> {
         size,
         chain: walked.chain,
         marked: walked.marked,
-        unproven: alignSector(proven?.end ?? 0),
+        unproven: isResumed ? last.unproven : alignSector(proven?.end ?? 0),
       };
     } catch (error) {
       if (!(error instanceof Unreadable)) throw error;
@@ -102,27 +122,31 @@ export async function readAll(recovering: Recovering): Promise<End & Rest> {
       await file.close();
     }
   }
-  return { ...last, ...await checkTail(recovering, last) };
+  return last;
 }
 
-/**
- * Like `readAll`, but also deletes empty segments and prepares the last one for appends. Returns null for an empty
- * journal.
- */
-export async function recover(recovering: Recovering): Promise<Tail | null> {
-  const { disk, numbers, state, crc32 } = recovering;
-  const { segment, end, chain, marked, unproven, dirtyEnd, torn } = await readAll(recovering);
-  for (const number of numbers) if (number > segment) await disk.remove(segmentName(number));
-  if (segment === 0) return null;
-  MARK: mark?.("repair: the journal has a torn tail", torn !== null);
-  const name = segmentName(segment);
-  const offset = alignSector(end);
-  await rewriteTail(disk, name, unproven, end, dirtyEnd, state.seed, crc32);
-  return { segment, offset, chain, marked, torn };
-}
-
-export function wholeSectors(bytes: number): number {
-  return Math.floor(bytes / sectorBytes) * sectorBytes;
+/** Returns a view of the disk whose reads show the repaired blocks. */
+function withRepairs(disk: Disk, repairs: readonly Repair[]): Scanning["disk"] {
+  return {
+    root: disk.root,
+    size: (name) => disk.size(name),
+    open: async (name) => {
+      const file = await disk.open(name);
+      return {
+        ...file,
+        read: async (from, length, into) => {
+          const read = await file.read(from, length, into);
+          for (const { offset, bytes } of repairs.filter(({ file }) => file === name)) {
+            bytes.forEach((byte, index) => {
+              const at = offset + index - from;
+              if (at >= 0 && at < read.byteLength) read[at] = byte;
+            });
+          }
+          return read;
+        },
+      };
+    },
+  };
 }
 
 /** A record with a valid checksum that cannot be decoded. */
@@ -144,71 +168,21 @@ function decode(bytes: Uint8Array, at: number): Payload {
   }
 }
 
-/** Scans everything after the last readable record, and throws if it finds proof of damage. */
-async function checkTail({ disk, state, numbers, crc32 }: Recovering, last: End): Promise<Rest> {
-  const { sequence } = last.chain;
-  const first = segmentName(last.segment === 0 ? state.base : last.segment);
-  if (last.segment < state.reached && !numbers.includes(state.reached)) {
-    throw startupError(disk, missing(segmentName(state.reached)));
-  }
-  const damaged = (): CarillonError =>
-    startupError(
-      disk,
-      damageAt(first, last.end, `record ${sequence + 1} was durable and is unreadable`),
-      "after",
-    );
-  let dirtyEnd = 0;
-  /** The end of the last frame that is newer than all replayed frames. */
-  let newerEnd = 0;
-  let isReused = false;
-  for (const number of numbers) {
-    if (number < last.segment) continue;
-    const size = await disk.size(segmentName(number));
-    const file = await disk.open(segmentName(number));
-    try {
-      const from = number === last.segment ? last.end : 0;
-      const proof = await nextFrame(
-        new Window(file, size),
-        from,
-        state.seed,
-        crc32,
-        (header, at) => {
-          if (number === last.segment && header.sequence > sequence) {
-            newerEnd = at + headerBytes + header.length;
-          }
-          return header.durable > sequence;
-        },
-        (end) => {
-          if (number === last.segment) dirtyEnd = end;
-        },
-      );
-      if (proof !== null) throw damaged();
-      if (number === last.segment) isReused = await wasSpare(file, size);
-    } finally {
-      await file.close();
-    }
-  }
-  if (last.segment < state.reached) throw damaged();
-  // In a recycled segment, only the headers distinguish a torn write from the previous contents.
-  const bytes = (isReused ? Math.min(newerEnd, dirtyEnd) : dirtyEnd) - last.end;
-  return { dirtyEnd, torn: bytes > 0 ? { file: first, offset: last.end, bytes } : null };
-}
-
 /**
  * Makes the replayed records durable and zeroes what follows them. The writes of a killed process may exist only in
  * the page cache. After a failed sync the kernel marks those pages clean and another sync does nothing, so they
  * have to be rewritten.
  */
 async function rewriteTail(
-  disk: Disk,
-  name: string,
-  unproven: number,
-  end: number,
-  to: number,
-  seed: number,
-  crc32: Crc32,
+  disk: Scanning["disk"],
+  { segment, size, unproven, end, isWhole, dirtyEnd }: Replayed,
 ): Promise<void> {
-  const file = await disk.open(name);
+  const file = await disk.open(segmentName(segment));
+  const zero = async (from: number, to: number): Promise<void> => {
+    const zeros = new Uint8Array(Math.max(0, Math.min(windowBytes, to - from)));
+    for (let at = from; at < to; at += zeros.byteLength) await writeAll(file, at, zeros.subarray(0, to - at));
+    await syncAll(file);
+  };
   try {
     const from = alignSector(end);
     for (let at = unproven; at < from; at += windowBytes) {
@@ -216,16 +190,15 @@ async function rewriteTail(
     }
     // This is the only case in which a sector with records is modified. The rest of its last batch was torn, so no
     // part of that batch was acknowledged.
-    if (await nextFrame(new Window(file, from), end, seed, crc32, () => true) !== null) {
+    if (!isWhole && !isZero(await file.read(end, from - end))) {
       const sector = await file.read(from - sectorBytes, sectorBytes);
       sector.fill(0, sectorBytes - (from - end));
       await writeAll(file, from - sectorBytes, sector);
     }
-    const zeros = new Uint8Array(Math.max(0, Math.min(windowBytes, alignSector(to) - from)));
-    for (let at = from; at < to; at += zeros.byteLength) {
-      await writeAll(file, at, zeros.subarray(0, Math.min(zeros.byteLength, alignSector(to) - at)));
-    }
-    await syncAll(file);
+    // The last sector marks a recycled segment, so it stays until the old frames are durably gone.
+    const final = Math.max(from, wholeSectors(size) - sectorBytes);
+    await zero(from, Math.min(alignSector(dirtyEnd), final));
+    if (dirtyEnd > final) await zero(final, alignSector(dirtyEnd));
   } finally {
     await file.close();
   }

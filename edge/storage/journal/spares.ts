@@ -8,7 +8,7 @@
 import type { Millis } from "../../../core/ids.ts";
 import type { Clock, Disk, DiskFile } from "../../runtime.ts";
 import { sectorBytes } from "./frame.ts";
-import { writeAll } from "./superblock.ts";
+import { syncAll, writeAll } from "./superblock.ts";
 
 /** The number of segments that a checkpoint frees under load. */
 const sparesMax = 4;
@@ -20,14 +20,15 @@ export const fillMsMax: Millis = 30_000;
 const marker = 0xff;
 
 /**
- * Renames a spare to a new segment. The marker needs no sync: if it is lost, recovery merely reports the old frames
- * as a torn tail.
+ * Renames a spare to a new segment. The marker is synced, because recovery would otherwise expect zeros where a write
+ * is torn, and take the old frames for damage.
  */
 export async function reuse(disk: Disk, spare: string, name: string, bytes: number): Promise<void> {
   await disk.rename(spare, name);
   const file = await disk.open(name);
   try {
     await writeAll(file, bytes - sectorBytes, new Uint8Array(sectorBytes).fill(marker));
+    await syncAll(file);
   } finally {
     await file.close();
   }

@@ -64,7 +64,7 @@ export interface Walked {
   /** The end of the last frame that continues the chain, or 0 if none does. */
   readonly end: number;
   readonly chain: Chain;
-  /** The last frame was a mark, which has no payload. */
+  /** The last frame was a mark: it has no payload, and proves all earlier frames durable. */
   readonly marked: boolean;
   /** Everything up to this frame was durable when the last one was written. */
   readonly durable: number;
@@ -99,8 +99,8 @@ export async function walk(
         sequence = header.sequence;
         crc = header.crc;
         durable = header.durable;
-        marked = payload.byteLength === 0;
-        if (!marked) each(payload, at, sequence);
+        marked = payload.byteLength === 0 && durable === sequence - 1;
+        if (payload.byteLength > 0) each(payload, at, sequence);
         at = end = alignFrame(at + headerBytes + header.length);
         continue;
       }

@@ -36,6 +36,7 @@ export async function unappliedKinds(
     }
   };
   await readAll({
+    replicated: false,
     disk,
     state,
     crc32,

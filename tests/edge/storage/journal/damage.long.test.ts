@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import type { JournalRecord } from "../../../../core/effects.ts";
 import { CarillonError } from "../../../../core/errors.ts";
+import { trailerBytes } from "../../../../edge/storage/journal/trailer.ts";
 import { FaultyDisk } from "../../../harness/faulty_disk.ts";
 import { accept, append, base, entry, HandClock, open, type Opened, random, rebase, settled } from "./kit.ts";
 
@@ -10,7 +11,7 @@ const span = (from: number, to: number): number[] =>
   Array.from({ length: to - from + 1 }, (_, i) => from + i);
 const ceiling: JournalRecord = { kind: "ceiling", stamp: 9_000_000 };
 
-test("an idle journal writes a mark after a second, so a bit flip in the last batch is damage and a torn write stays torn", async () => {
+test("an idle journal writes a mark after a second, so the loss of the last batch is damage and a torn write stays torn", async () => {
   for (const durability of ["sync", "async"] as const) {
     const clock = new HandClock();
     const disk = new FaultyDisk();
@@ -18,12 +19,12 @@ test("an idle journal writes a mark after a second, so a bit flip in the last ba
     await append(journal, accept(1, 1));
     await append(journal, accept(1, 2));
     const young = disk.clone();
-    young.flip(segment, 4_096 + 60);
-    // Before the mark, damage is indistinguishable from a torn tail.
+    young.bytes(segment).fill(0, 4_096);
+    // Before the mark, a lost write is indistinguishable from one that was never made.
     expect((await open(young)).records).toEqual([accept(1, 1)]);
     await clock.pass(1_100);
     const old = disk.clone();
-    old.flip(segment, 4_096 + 60);
+    old.bytes(segment).fill(0, 4_096, 8_192);
     await expect(open(old)).rejects.toThrow("damaged after byte");
     // Only one mark is written, not one per second.
     const { bytesWritten } = journal.stats();
@@ -252,8 +253,9 @@ test("500 single bit flips yield the right content, a quarantine or an error nam
     const bytes = disk.bytes(name);
     const used = bytes.findLastIndex((byte) => byte !== 0) + 1;
     let at = Math.floor(next() * (next() < 0.9 ? used : bytes.byteLength));
-    // Most of a small journal is padding, so prefer bytes that carry data.
-    if (next() < 0.7 && at < used) { while (bytes[at] === 0) at++; }
+    // Most of a small journal is padding and trailers, so prefer bytes that carry data.
+    const isTrailer = (): boolean => name.startsWith("journal-") && at % 4_096 >= 4_096 - trailerBytes;
+    if (next() < 0.7) { while (at < used - 1 && (bytes[at] === 0 || isTrailer())) at++; }
     disk.flip(name, at, 1 << Math.floor(next() * 8));
     const what = `seed ${seed}: byte ${at} of ${name}`;
     const replicated = next() < 0.5;

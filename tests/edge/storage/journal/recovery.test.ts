@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import type { JournalRecord } from "../../../../core/effects.ts";
 import { CarillonError } from "../../../../core/errors.ts";
+import { trailerBytes } from "../../../../edge/storage/journal/trailer.ts";
 import { FaultyDisk } from "../../../harness/faulty_disk.ts";
 import { reaching } from "../../../harness/marks.ts";
 import { slow } from "../../../harness/slow.ts";
@@ -57,7 +58,7 @@ slow.test(
       accept(1, 4, 1, 5_000),
       accept(1, 5),
     ]]);
-    const end = lastNonZero(whole.bytes(segment)) + 1;
+    const end = lastNonZero(whole.bytes(segment).subarray(0, 12_288 - trailerBytes)) + 1;
     const counts = new Set<number>();
     for (let cut = 4_096; cut < end; cut += cut % 4_096 < 64 || end - cut < 64 ? 1 : 37) {
       let disk = whole.clone();
@@ -128,9 +129,9 @@ slow.test("a flipped bit in durable data fails recovery, with file and offset", 
       );
       expect(disk.bytes(segment).filter((byte, i) => byte !== original[i]).length).toBe(1);
     } else {
-      // Padding between batches is never read.
+      // The padding and the trailer of a durable batch are never read.
       expect((result as { records: unknown[] }).records.length).toBe(4);
-      expect(original[at]).toBe(0);
+      if (at % 4_096 < 4_096 - trailerBytes) expect(original[at]).toBe(0);
     }
   }
   expect(refused).toBeGreaterThan(20);

@@ -6,7 +6,7 @@ import { segmentName, segmentNumbers } from "../../../../edge/storage/journal/se
 import { Space } from "../../../../edge/storage/journal/space.ts";
 import { fillMsMax, spareMs, Spares } from "../../../../edge/storage/journal/spares.ts";
 import { FaultyDisk } from "../../../harness/faulty_disk.ts";
-import { accept, append, base, HandClock, open, rebase, settled } from "./kit.ts";
+import { accept, append, base, HandClock, open, random, rebase, settled } from "./kit.ts";
 
 const segmentBytes = 65_536;
 
@@ -116,14 +116,56 @@ test("old frames are neither records nor a torn tail, even if no header of their
 
 test("a torn write among old frames is truncated, and reported with its own size", async () => {
   const { journal, disk, last, file } = await busy();
+  const before = disk.bytes(file).slice();
   await append(journal, accept(1, last + 1, 1, 6_000));
   const next = disk.kill();
   const intact = (await again(next.clone())).recovery;
   expect(intact.torn).toBe(null);
-  next.flip(file, 8_192 + 5_000);
+  next.bytes(file).set(before.subarray(12_288, 16_384), 12_288);
   const { records, recovery } = await again(next);
   expect(records).toEqual([base(1, last)]);
   expect(recovery.torn?.bytes).toBeWithin(6_000, 6_200 + 4_096);
+});
+
+test("a damaged block of the last batch is restored among old frames", async () => {
+  const { journal, disk, last, file } = await busy();
+  await append(journal, accept(1, last + 1, 1, 6_000));
+  const next = disk.kill();
+  next.flip(file, 8_192 + 5_000);
+  expect((await again(next)).records).toEqual([base(1, last), accept(1, last + 1, 1, 6_000)]);
+});
+
+test("power failures during a write and during its recovery never make old frames pass for damage", async () => {
+  const { journal, disk, last } = await busy();
+  disk.hold = true;
+  void append(journal, accept(1, last + 1, 1, 9_000));
+  await settled();
+  for (let seed = 1; seed <= 40; seed++) {
+    const next = random(seed);
+    const first = disk.clone().losePower(next);
+    first.hold = true;
+    void again(first);
+    await settled();
+    const { records, recovery } = await again(first.losePower(next));
+    expect([records[0], recovery.truncated]).toEqual([base(1, last), undefined]);
+  }
+});
+
+test("a spare that cannot be overwritten on a full copy-on-write file system is replaced", async () => {
+  const { journal, disk, clock, last, failures, made } = await busy();
+  const rename = disk.rename.bind(disk);
+  spyOn(disk, "rename").mockImplementationOnce((file, name) => {
+    disk.failWrite = Object.assign(new Error("ENOSPC: no space left on device"), { code: "ENOSPC" });
+    return rename(file, name);
+  });
+  const records = [1, 2, 3, 4, 5, 6].map((count) => accept(1, last + count, 1, 30_000));
+  const appended = Promise.all(records.map((record) => append(journal, record)));
+  await settled();
+  disk.failWrite = null;
+  await clock.pass(2_000);
+  await appended;
+  expect([failures, made.mock.calls.length > 0]).toEqual([[], true]);
+  expect((await again(disk.kill())).records).toEqual([base(1, last), ...records]);
 });
 
 test("a durable write that the disk has lost is damage, although an old frame is in its place", async () => {
