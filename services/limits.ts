@@ -162,5 +162,3 @@ export function checkServiceLimits(limits: ServiceLimits): ServiceLimits {
 
 /** How long a write waits for its node's clock to reach the position that its client has seen. */
 export const orderWaitMsMax = 1_000;
-/** Clocks follow the cluster's timestamps more closely than this. A position further ahead is of another history. */
-export const foreignAheadMs = 10_000;

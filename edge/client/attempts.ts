@@ -11,7 +11,7 @@ import { isRefusedStream, neverSent, NoResponse } from "../requests/failure.ts";
 import { randomFraction } from "../util/timer.ts";
 import type { CallSettings } from "./call.ts";
 import type { Node, Nodes } from "./nodes.ts";
-import { foreignPosition, isTooEarly } from "./seen.ts";
+import { isTooEarly } from "./seen.ts";
 import type { Throttle } from "./throttle.ts";
 
 /** How often a request is sent again after a refused stream, and a read after its last connection has broken. */
@@ -40,8 +40,6 @@ export class Attempts {
   /** The last error that a node reported. It is more informative than a later connection failure. */
   #reported: CarillonError | null = null;
   #ofOtherCluster: CarillonError | undefined;
-  /** The client's position, if a node has found it far in the future. */
-  #foreign: string | undefined;
 
   constructor(nodes: Nodes, throttle: Throttle, first: Node, settings: CallSettings, endsAt: number) {
     this.#nodes = nodes;
@@ -65,6 +63,11 @@ export class Attempts {
     if (error.outcome !== "none") resends?.doubt(sent);
     const sentAt = sent.monoMs;
     if (isRefusedStream(error.cause) && this.#resends++ < resendsMax) return 0;
+    if (isTooEarly(error) && error.facts["foreign"] === true && !this.#hasForgotten) {
+      this.#nodes.seen.forget(error.facts["after"]);
+      this.#hasForgotten = true;
+      return 0;
+    }
     if (error instanceof NoResponse) this.#nodes.timedOut(this.node, sentAt, error.ms);
     else {
       if (source !== "connection") this.#reported = error;
@@ -86,14 +89,7 @@ export class Attempts {
     }
     const order = this.#order ??= this.#nodes.from(this.node);
     this.node = order[++this.#tried % order.length]!;
-    this.#foreign ??= foreignPosition(error);
     if (this.#tried < order.length) return 0;
-    if (this.#foreign !== undefined) {
-      // No node has accepted it, so it is from before a restore. The write starts over without it.
-      this.#nodes.seen.forget(this.#foreign);
-      this.#foreign = undefined;
-      if (!this.#hasForgotten) return this.#startOver();
-    }
     const waits = isOverload
       ? this.#throttle.isEnabled
       : isTooEarly(error) || this.#nodes.waitsForRate && isOverQuota(error);
@@ -122,13 +118,6 @@ export class Attempts {
       return error.outcome === "none" ? this.#reported : withOutcome(this.#reported, "unknown");
     }
     return error.outcome === "none" && error.code === "timeout" ? this.#reported ?? error : error;
-  }
-
-  #startOver(): number {
-    this.#hasForgotten = true;
-    this.#reported = null;
-    this.node = this.#order![this.#tried = 0]!;
-    return 0;
   }
 
   #final(error: CarillonError): CarillonError {

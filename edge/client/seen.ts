@@ -4,7 +4,6 @@
  */
 import type { CarillonError } from "../../core/errors.ts";
 import { parsePosition } from "../../core/position.ts";
-import { foreignAheadMs } from "../../services/limits.ts";
 
 export class Seen {
   #position = "";
@@ -29,8 +28,8 @@ export class Seen {
     if (this.#position !== "") headers["carillon-after"] = this.#position;
   }
 
-  /** For a position that no node will reach soon, since the cluster has been restored or recreated. */
-  forget(position: string): void {
+  /** For a position that a node has found not to be from its cluster's history, as after a restore. */
+  forget(position: unknown): void {
     if (position === this.#position) this.#position = "";
   }
 }
@@ -38,10 +37,4 @@ export class Seen {
 /** Whether a node has refused a write because its clock is behind the client's position. */
 export function isTooEarly({ code, facts }: CarillonError): boolean {
   return code === "behind" && typeof facts["aheadMs"] === "number";
-}
-
-/** The position of such a refusal, if it is too far ahead to belong to that node's history. */
-export function foreignPosition(error: CarillonError): string | undefined {
-  const { aheadMs, after } = error.facts;
-  return isTooEarly(error) && aheadMs as number > foreignAheadMs ? String(after) : undefined;
 }

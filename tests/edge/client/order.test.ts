@@ -197,6 +197,45 @@ slow.test("a position from the far future blocks neither a client nor a session"
   );
 });
 
+slow.test("a region that has restarted while cut off drops no position of its cluster", async () => {
+  const nodes = [...low, ...high].map((name) => ({ name, region: name[0]! }));
+  await using cluster = await twoShards({ nodes }, { durability: "sync" });
+  await using recorded = recordedClient(cluster, ["b1", "a1"], { nearest: false });
+  await put(recorded.client, "z");
+  const heal = cluster.partition(low);
+  cluster.kill(...low);
+  await cluster.sleep(80_000);
+  await cluster.open(...low);
+  await cluster.sleep(5_000);
+  const token = await put(recorded.client, "z");
+  expect(token > later(await put(cluster.node("a1"), "a"), 60_000)).toBe(true);
+
+  const refusal = { code: "behind", outcome: "none", retryable: true };
+  expect(await failure(put(cluster.node("a1").session(token), "a"))).toMatchObject(refusal);
+  expect(await (await putAt(cluster, "a1", "a", { "carillon-session": token })).json()).toMatchObject(
+    refusal,
+  );
+  await cluster.stop("b1");
+  expect(await failure(put(recorded.client, "a"))).toMatchObject(refusal);
+  heal();
+  await cluster.sleep(5_000);
+  expect(await put(cluster.node("a1").session(token), "a") > token).toBe(true);
+  expect(await put(recorded.client, "a") > token).toBe(true);
+});
+
+slow.test("a position is foreign only once every group has been asked, and moves no clock", async () => {
+  await using cluster = await twoShards();
+  const began = await put(cluster.node("a1"), "a");
+  const send = async () =>
+    await (await putAt(cluster, "a1", "a", { "carillon-after": later(began, 3_600_000) })).json();
+  const resumes = high.map((node) => cluster.pause(node));
+  expect(await send()).not.toHaveProperty("foreign");
+  for (const resume of resumes) resume();
+  await cluster.sleep(3_000);
+  expect(await send()).toMatchObject({ code: "behind", outcome: "none", foreign: true });
+  expect(await put(cluster.node("a1"), "a") < later(began, 10_000)).toBe(true);
+});
+
 slow.test("a group's lead delays no write, and under the merge rr no position does", async () => {
   const groups = [
     { name: "low", acceptors: low, learners: low, keys: [{ from: "", to: "m" }] },

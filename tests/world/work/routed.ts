@@ -2,8 +2,6 @@
  * Programs with a client of their own, which has all URLs and routes by hints. Each write must get a greater position than
  * all that its client has seen, whichever nodes and groups serve them. A few tenants get most of the calls.
  */
-import { parsePosition } from "../../../core/position.ts";
-import { foreignAheadMs } from "../../../services/limits.ts";
 import { demand } from "../../sim/oracle/violation.ts";
 import type { Client } from "../client.ts";
 import { tenantsPrefix } from "../features/shards.ts";
@@ -60,12 +58,8 @@ export class Routed implements Users {
 
   #checkOrder({ name }: Client, seen: string, position: string): void {
     this.counts.orderedWrites++;
-    if (position > seen) return;
-    // A client gives up a position that is this far ahead of a node, as after a restore.
-    const gapMs = (parsePosition(seen)!.major - parsePosition(position)!.major) / 1_000;
-    const hasWrongClock = this.#kit.world.errors.causes.lastAt("a wrong clock") > -Infinity;
     demand(
-      hasWrongClock && gapMs > foreignAheadMs / 2,
+      position > seen,
       "client-order",
       () => `${name} writes at ${position}, after its client has seen ${seen}`,
     );
