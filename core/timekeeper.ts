@@ -52,16 +52,27 @@ export interface Times {
   readonly ahead: Micros;
   /** The latest leaps, oldest first. Replaced when one is added. */
   readonly leaps: readonly Leap[];
+  /** The steady time when this incarnation first had one. It cannot tell an earlier leap from a downtime. */
+  readonly knownSince: Stamp;
 }
 
 /** The times of a node that has no clock. */
-export const noTimes: Times = { trust: "unknown", error: 0, shift: 0, steady: 0, ahead: 0, leaps: [] };
+export const noTimes: Times = {
+  trust: "unknown",
+  error: 0,
+  shift: 0,
+  steady: 0,
+  ahead: 0,
+  leaps: [],
+  knownSince: Infinity,
+};
 
 export class Timekeeper implements Times {
   trust: Trust = "unknown";
   error: Micros = 0;
   shift: Micros = 0;
   leaps: readonly Leap[] = [];
+  knownSince: Stamp = Infinity;
   readonly #context: () => Context;
   readonly #witnesses: Witnesses;
   readonly #sentAt = new Map<NodeId, Millis>();
@@ -170,6 +181,7 @@ export class Timekeeper implements Times {
     else if (this.trust !== "unknown") {
       this.#note({ since: 0, from: Math.round(this.#time), to, isInherited: true });
       this.#blindSince = to - toleranceMicros;
+      this.knownSince = to;
     }
     if (this.trust === "confirmed" || this.shift === 0) this.#blindSince = 0;
     this.#context().clock.tick(to, this.#mono);

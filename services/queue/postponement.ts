@@ -1,17 +1,19 @@
 /**
- * Keeps leases and delays from ending early when timestamps leap ahead (see core/timekeeper.ts). The coordinator notes the due
- * times that it has at the leap, and orders later ones before it takes records of that log again. The command names the due
- * times that it replaces, so only the first has an effect.
+ * Keeps leases and delays from ending early when timestamps leap ahead (docs/design/ordering.md). Each replica keeps a view of
+ * the due times at the leap, and takes no records until the extension is in the log. The coordinator orders it, or else any other
+ * replica. The command names the due times that it replaces, so only the first has an effect.
  */
-import type { Micros, Stamp } from "../../core/ids.ts";
+import { CarillonError } from "../../core/errors.ts";
+import type { GroupId, Micros, NodeId, Stamp } from "../../core/ids.ts";
 import { start } from "../../core/position.ts";
 import { type Leap, nearMicros } from "../../core/timekeeper.ts";
-import { groupById } from "../../core/topology.ts";
+import { groupById, hasGroup } from "../../core/topology.ts";
 import { toleranceMicros } from "../../core/witnesses.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { order } from "../call/order.ts";
 import { polled } from "../call/pacing/polled.ts";
+import { peerCall } from "../call/peers/operations.ts";
 import { lastBefore } from "../call/time.ts";
 import { queueService } from "../machines/command.ts";
 import { type Homed, plainName } from "../machines/log/command.ts";
@@ -20,21 +22,22 @@ import { type Due, encodePostpone, opPostponeJobs } from "../machines/queue/comm
 import type { QueueMachine, Running } from "../machines/queue/machine.ts";
 import type { Hosted } from "../replica/replicas.ts";
 import { logsPerStep } from "../call/pacing/stepwise.ts";
-import { queueNames } from "../machines/queue/state.ts";
+import { queueNames, type QueuesView } from "../machines/queue/state.ts";
 import { pause } from "../call/ordering/move_steps.ts";
 import type { RowsView } from "../machines/queue/rows.ts";
 import { offsetOf } from "../machines/queue/tables.ts";
 
 const concurrentLogs = 256;
 const duesMax = 2_000;
-/** How long other replicas hold their takes back, so that the coordinator's command comes first. */
-const holdMs = 2_000;
+/** A replica orders the extension itself if no coordinator has confirmed it by then. */
+const confirmWithinMs = 5_000;
+const askEveryMs = 100;
+const waiting = (): string => "take records after a leap of the clock";
 
 /** What one leap has shortened in one log: those of `running` that began between `since` and `until`. */
 interface Owed {
-  readonly since: Stamp;
+  readonly leap: Leap;
   readonly until: Stamp;
-  readonly micros: Micros;
   readonly running: ReadonlyMap<string, readonly Running[]>;
   /** The same for the log's tables, which may be large. Concurrent senders share the pages, and the one that is being sent. */
   readonly pages: Iterator<Page, undefined>;
@@ -48,6 +51,12 @@ interface Page {
 
 const postponements: WeakMap<QueueMachine, QueuePostponement> = new WeakMap();
 
+const extendedCall = peerCall(
+  "queue.extended",
+  (context, { group, from, to }: { group: GroupId; from: Stamp; to: Stamp }, options): Promise<boolean> =>
+    QueuePostponement.of(context, context.replicas.queue(group)).confirm(from, to, options),
+);
+
 export function postponeQueues(context: Context, leap: Leap): void {
   if (leap.isInherited || context.orderer.topology.order.merge !== "ts") return;
   for (const hosted of context.replicas.queues.values()) QueuePostponement.of(context, hosted).add(leap);
@@ -60,6 +69,10 @@ export class QueuePostponement {
   readonly #owed = new Map<string, Owed[]>();
   /** Leaps that the replica has yet to reach, or leaves to the coordinator. */
   #awaited = 0;
+  /** The leaps at which this replica has seen its state. */
+  readonly #reached = new WeakSet<Leap>();
+  /** The replica has missed no leap as long as this is its last checkpoint; -1 if it may have missed one. */
+  #sureSince: Stamp;
 
   static of(context: Context, hosted: Hosted<QueueMachine>): QueuePostponement {
     let known = postponements.get(hosted.machine);
@@ -72,11 +85,12 @@ export class QueuePostponement {
   constructor(context: Context, hosted: Hosted<QueueMachine>) {
     this.#context = context;
     this.#hosted = hosted;
+    this.#sureSince = context.orderer.startedEmpty && context.times().leaps.length === 0 ? 0 : -1;
   }
 
   /** The last timestamp at which a take that is proposed now may apply. A later one may follow an unknown leap. */
   takeBy({ name, home }: Homed): Stamp {
-    if (this.#awaited > 0 || this.#owed.has(name)) return 0;
+    if (this.#awaited > 0 || this.#owed.has(name) || this.#witnesses().length > 0) return 0;
     const { leadMicros } = groupById(this.#context.orderer.topology, home);
     return Math.max(this.#context.now() + leadMicros, this.#hosted.replica.applied.major) + nearMicros;
   }
@@ -89,25 +103,94 @@ export class QueuePostponement {
     const until = replica.applied.major + toleranceMicros;
     this.#awaited++;
     replica.at({ ...start, major }, () => {
-      if (this.#isFollower) return void this.#context.after(holdMs, () => this.#awaited--);
-      const steps = this.#note(leap, until);
-      const step = (): void => void (steps.next().done ? this.#awaited-- : this.#context.after(0, step));
-      step();
+      this.#reached.add(leap);
+      const view = this.#hosted.machine.view();
+      if (this.#coordinator === null) return this.extend(leap, until, view);
+      void this.#isConfirmed(leap).then((is) => is ? this.#awaited-- : this.extend(leap, until, view));
     }, () => this.#awaited--);
   }
 
-  /** A follower's leap may be its own, as after a suspension, while the group's timestamps have run normally. */
-  get #isFollower(): boolean {
+  /** `view`: the state at the leap. */
+  extend(leap: Leap, until: Stamp, view: QueuesView): void {
+    const steps = this.#note(leap, until, view);
+    const step = (): void => void (steps.next().done ? this.#awaited-- : this.#context.after(0, step));
+    step();
+  }
+
+  /** Resolves when this replica owes nothing up to `to`, with whether it has seen all leaps since `from`. */
+  async confirm(from: Stamp, to: Stamp, options: CallOptions): Promise<boolean> {
+    const { now, times } = this.#context;
+    await polled(this.#context, waiting, options, () => this.#awaited === 0 && now() + nearMicros >= to);
+    const { knownSince, leaps } = times();
+    const hasSeen = knownSince < from && leaps.every((leap) => leap.to <= from || this.#reached.has(leap));
+    for (const logs = [...this.#owed.keys()]; logs.length > 0;) {
+      await Promise.all(logs.splice(0, concurrentLogs).map((log) => this.#send(log, options)));
+    }
+    return hasSeen;
+  }
+
+  /** Call after a late take. */
+  async send(log: string, options?: CallOptions): Promise<void> {
+    const [{ replica }, witnesses] = [this.#hosted, this.#witnesses()];
+    const [{ major }, now] = [replica.restoredAt, this.#context.now()];
+    await Promise.all(
+      witnesses.map((node) =>
+        this.#ask(node, now, now, options?.timeoutMs).catch((error: unknown) => {
+          // Any other failure means that the node cannot order an extension either.
+          if (!(error instanceof CarillonError) || error.code === "timeout") throw error;
+        })
+      ),
+    );
+    this.#sureSince = major;
+    await this.#send(log, options);
+  }
+
+  /** The other replica that coordinates the group; 0 during an election. Null if this one has to order extensions. */
+  get #coordinator(): NodeId | null {
     const { orderer } = this.#context;
     const { home } = this.#hosted.replica;
-    const coordinator = orderer.coordinatorOf(home);
-    return coordinator !== orderer.self && groupById(orderer.topology, home).learners.includes(coordinator);
+    const node = orderer.coordinatorOf(home);
+    const isOther = node !== orderer.self && groupById(orderer.topology, home).learners.includes(node);
+    return isOther || node === 0 ? node : null;
+  }
+
+  /** The replicas that may still owe the extension for a leap that this one has missed, as before its start. */
+  #witnesses(): readonly NodeId[] {
+    const { home, restoredAt } = this.#hosted.replica;
+    if (this.#sureSince === restoredAt.major) return [];
+    const { topology, self } = this.#context.orderer;
+    const { learners, acceptors } = groupById(topology, home);
+    const voters = learners.filter((node) => acceptors.includes(node));
+    return (voters.length > 0 ? voters : learners).filter((node) => node !== self);
+  }
+
+  /** A follower's leap may be its own, as after a suspension, while the group's timestamps have run normally. */
+  async #isConfirmed({ from, to }: Leap): Promise<boolean> {
+    const { mono, after, orderer } = this.#context;
+    const end = mono() + confirmWithinMs;
+    // The group may have been removed meanwhile.
+    while (hasGroup(orderer.topology, this.#hosted.replica.home)) {
+      const node = this.#coordinator;
+      if (node === null || mono() >= end) return false;
+      const hasSeen = node === 0 ? null : await this.#ask(node, from, to, confirmWithinMs).catch(() => null);
+      if (hasSeen !== null) return hasSeen;
+      await new Promise<void>((resolve) => after(askEveryMs, resolve));
+    }
+    return true;
+  }
+
+  #ask(node: NodeId, from: Stamp, to: Stamp, timeoutMs: number | undefined): Promise<boolean> {
+    const [group, options] = [this.#hosted.replica.home, timeoutMs === undefined ? {} : { timeoutMs }];
+    return this.#context.peers.call(extendedCall, [group], { group, from, to }, {
+      what: waiting,
+      options,
+      node,
+    });
   }
 
   /** Yields between short steps. Takes wait until it has ended. */
-  *#note({ since, from, to }: Leap, until: Stamp): Generator<void, void> {
-    const { machine } = this.#hosted;
-    const view = machine.view();
+  *#note(leap: Leap, until: Stamp, view: QueuesView): Generator<void, void> {
+    const [{ machine }, { since, from }] = [this.#hosted, leap];
     const owing: string[] = [];
     let work = 0;
     for (const log of queueNames(view)) {
@@ -125,44 +208,52 @@ export class QueuePostponement {
         log,
         (due, begun) => due > Math.max(from, begun) && (since === 0 || begun >= since && begun < until),
       );
-      owed.push({ since, until, micros: to - from, running, pages });
+      owed.push({ leap, until, running, pages });
       this.#owed.set(log, owed);
       owing.push(log);
     }
     // The replica may be about to apply a command. After a failure, the next take tries again and reports the error.
     Promise.resolve().then(async () => {
       while (owing.length > 0) {
-        await Promise.allSettled(owing.splice(0, concurrentLogs).map((log) => this.send(log)));
+        await Promise.allSettled(owing.splice(0, concurrentLogs).map((log) => this.#send(log)));
       }
     });
   }
 
-  async send(log: string, options?: CallOptions): Promise<void> {
+  async #send(log: string, options?: CallOptions): Promise<void> {
     const group = this.#hosted.replica.home;
-    if (this.#awaited > 0) {
-      await polled(
-        this.#context,
-        () => "take records after a leap of the clock",
-        options,
-        () => this.#awaited === 0,
-      );
-    }
+    if (this.#awaited > 0) await polled(this.#context, waiting, options, () => this.#awaited === 0);
     const all = this.#owed.get(log) ?? [];
     const what = (): string =>
       `extend the leases and delays of log "${plainName(log)}" after a leap of the clock`;
-    const postpone = (bytes: Uint8Array): Promise<unknown> =>
-      order(this.#context, { service: queueService, group, bytes, what, options });
+    const postpone = async (
+      { from, to }: Leap,
+      consumer: string,
+      dues: readonly Due[],
+      op?: number,
+    ): Promise<void> => {
+      const bytes = encodePostpone(log, consumer, to - from, dues, op);
+      await order(this.#context, { service: queueService, group, bytes, what, options });
+      // The view at a later leap may lack these due times, since they had not been extended yet.
+      const next = this.#context.times().leaps.find((leap) => leap.from > from && leap.since === 0);
+      if (next === undefined) return;
+      const extended = dues.map((
+        [offset, due],
+      ): Due => [offset, Math.min(due + (to - from), Number.MAX_SAFE_INTEGER)])
+        .filter(([, due]) => due > next.from);
+      if (extended.length > 0) await postpone(next, consumer, extended, op);
+    };
     for (let owed = all[0]; owed !== undefined; owed = all[0]) {
       const isShortened = await shortenedIn(this.#context.replicas.log(group).machine, log, owed);
       for (const [consumer, running] of owed.running) {
         const dues = running.filter(isShortened).map(({ offset, due }) => [offset, due] as const);
         while (dues.length > 0 && all[0] === owed) {
-          await postpone(encodePostpone(log, consumer, owed.micros, dues.splice(0, duesMax)));
+          await postpone(owed.leap, consumer, dues.splice(0, duesMax));
         }
       }
       for (let page; (page = owed.page ??= owed.pages.next().value) !== undefined;) {
         if (page.dues.length === 0) await pause(this.#context);
-        else await postpone(encodePostpone(log, page.consumer, owed.micros, page.dues, opPostponeJobs));
+        else await postpone(owed.leap, page.consumer, page.dues, opPostponeJobs);
         if (owed.page === page) owed.page = undefined;
       }
       if (all[0] === owed) all.shift();
@@ -171,7 +262,7 @@ export class QueuePostponement {
   }
 }
 
-/** Those of the consumers come first, since the takes of other replicas wait only briefly. A page may be empty. */
+/** Those of the consumers come first. A page may be empty. */
 function* pagesOf(
   rows: RowsView,
   log: string,
@@ -194,7 +285,7 @@ function* pagesOf(
 async function shortenedIn(
   logs: LogMachine,
   log: string,
-  { since, until }: Owed,
+  { leap: { since }, until }: Owed,
 ): Promise<(one: Running) => boolean> {
   if (since === 0) return () => true;
   const [first, next] = [await offsetAt(logs, log, since), await offsetAt(logs, log, until)];

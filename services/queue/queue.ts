@@ -2,6 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import { mark } from "../../core/mark.ts";
 import { comparePositions, formatPosition, type Position } from "../../core/position.ts";
+import { noTimes } from "../../core/timekeeper.ts";
 import type {
   CallOptions,
   Consumer,
@@ -246,7 +247,6 @@ export class OneConsumer implements Consumer {
     const existence = taking.mustExist ? takeMustExist : takeMustNotRevive;
     const flags = existence | (taking.countsCrashes ? takeCountsCrashes : 0);
     checkSignal();
-    const isBounded = context.times().steady > 0;
     const postponement = ({ home }: Homed): QueuePostponement =>
       QueuePostponement.of(context, context.replicas.queue(home));
     const fitting = (log: Homed): Taking =>
@@ -260,7 +260,7 @@ export class OneConsumer implements Consumer {
           log.name,
           this.name,
           fitting(log),
-          isBounded ? postponement(log).takeBy(log) : null,
+          context.times() === noTimes ? null : postponement(log).takeBy(log),
           flags,
         ),
       what,

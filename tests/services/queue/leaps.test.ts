@@ -2,6 +2,9 @@
 import { expect, test } from "bun:test";
 import { parsePosition } from "../../../core/position.ts";
 import { postponeQueues } from "../../../services/queue/postponement.ts";
+import type { Cluster } from "../../harness/cluster.ts";
+import { startRegional } from "../../harness/regional_cluster.ts";
+import { slow } from "../../harness/slow.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
 import { startQueue } from "./job_kit.ts";
 
@@ -30,4 +33,84 @@ test("a leap extends delays, but not jobs that a node with a later time has made
   const jobs = await take({ timeoutMs: 30_000 });
   expect(jobs.map((job) => job.text()).sort()).toEqual(["released", "replayed", "run"]);
   expect((await jobOf("delayed")).dueAtMs).toBe(dueAtMs + hourMs);
+});
+
+/** Three replicas with a delayed and a leased job, which have ten minutes left. */
+async function startRunning() {
+  const cluster = await startRegional({ regions: { eu: 3 }, durability: "sync" });
+  const log = cluster.node("eu1").log("jobs");
+  await log.create({ group: "eu", consumers: ["w"] });
+  await log.append("leased");
+  await log.append("delayed", { delayMs: 600_000 });
+  await log.consumer("w").take({ leaseMs: 600_000 });
+  await cluster.sleep(2_000);
+  const { orderer } = cluster.at("eu1").context;
+  const coordinator = orderer.coordinatorOf(orderer.topology.groups[0]!.id);
+  const take = async (node: number): Promise<string[]> =>
+    (await cluster.node(node).log("jobs").consumer("w").take({ timeoutMs: 30_000 })).jobs.map((job) =>
+      job.text()
+    );
+  return {
+    cluster,
+    coordinator,
+    followers: cluster.ids.filter((id) => id !== coordinator),
+    take,
+    /** By how many hours the delay has been extended. */
+    async addedHours(node: number): Promise<number> {
+      const { jobs } = await cluster.node(node).log("jobs").jobs({ state: "delayed" });
+      return Math.round((jobs[0]!.dueAtMs! - Date.now()) / hourMs) + 0;
+    },
+    [Symbol.asyncDispose]: () => cluster[Symbol.asyncDispose](),
+  };
+}
+
+/** Moves the timestamps of all nodes an hour ahead. */
+async function leap(cluster: Cluster, node: number): Promise<void> {
+  const { multiGroup, timekeeping } = cluster.at(node).context.orderer;
+  multiGroup.observe(timekeeping.now() + hourMs * 1_000);
+  await cluster.sleep(500);
+}
+
+/** Delays the commands that a node proposes, until the result is called. */
+function holdProposals(cluster: Cluster, node: number): () => void {
+  const { orderer } = cluster.at(node).context;
+  const [{ propose }, held] = [orderer, [] as Parameters<typeof orderer.propose>[]];
+  orderer.propose = (...proposal) => void held.push(proposal);
+  return () => {
+    orderer.propose = propose;
+    for (const proposal of held) orderer.propose(...proposal);
+  };
+}
+
+for (const fault of ["fails", "restarts", "is slow", "is slow and leaps again"]) {
+  slow.test(`no job is early if the coordinator ${fault} at a leap`, async () => {
+    await using running = await startRunning();
+    const { cluster, coordinator, followers, take } = running;
+    const release = holdProposals(cluster, coordinator);
+    await leap(cluster, coordinator);
+    if (fault === "fails" || fault === "restarts") cluster.kill(coordinator);
+    if (fault === "restarts") await cluster.open(coordinator);
+    if (fault === "is slow and leaps again") await leap(cluster, coordinator);
+    const takes = Promise.all((fault === "restarts" ? cluster.ids : followers).map(take));
+    await cluster.sleep(3_000);
+    if (fault.startsWith("is slow")) release();
+    expect((await takes).flat()).toEqual([]);
+    await cluster.sleep(10_000);
+    expect(await take(followers[0]!)).toEqual([]);
+    // Reported times leave the leaps out, so each job has been extended exactly once.
+    expect(await running.addedHours(followers[0]!)).toBe(0);
+  });
+}
+
+slow.test("a replica that was down at a leap takes no job before the extension", async () => {
+  await using running = await startRunning();
+  const { cluster, coordinator, followers: [absent, other], take } = running;
+  await cluster.stop(absent!);
+  const releases = [coordinator, other!].map((node) => holdProposals(cluster, node));
+  await leap(cluster, coordinator);
+  await cluster.open(absent!);
+  const taken = take(absent!);
+  await cluster.sleep(3_000);
+  for (const release of releases) release();
+  expect(await taken).toEqual([]);
 });

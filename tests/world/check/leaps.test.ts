@@ -1,5 +1,6 @@
 /** Only the leap of the node that extends a log's delays may raise their bounds. */
 import { expect, test } from "bun:test";
+import { noTimes } from "../../../core/timekeeper.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { QueuePostponement } from "../../../services/queue/postponement.ts";
 import { observeLeaps } from "./leaps.ts";
@@ -10,11 +11,17 @@ const topology = parseTopology({
 });
 
 /** n1 has a replica with delays of the log `jobs`, and its time leaps. */
-function isCounted(coordinator: number, log: string): boolean {
+async function isCounted(coordinator: number, log: string, hasSeen = true): Promise<boolean> {
   const none = { keys: () => [], logs: () => [], has: () => false };
   const view = { consumers: none, rows: none, delays: { keys: () => ["jobs"] } };
   const owner = [
-    { orderer: { topology, self: 1, coordinatorOf: () => coordinator }, after: () => {} },
+    {
+      orderer: { topology, self: 1, coordinatorOf: () => coordinator },
+      peers: { call: () => Promise.resolve(hasSeen) },
+      times: () => noTimes,
+      mono: () => 0,
+      after: () => {},
+    },
     {
       machine: { view: () => view, running: () => new Map() },
       replica: { home: 1, applied: { major: 0 }, at: (_: unknown, reached: () => void) => reached() },
@@ -23,10 +30,13 @@ function isCounted(coordinator: number, log: string): boolean {
   let counted = false;
   observeLeaps(log, () => () => void (counted = true));
   QueuePostponement.of(...owner).add({ since: 0, from: 1e9, to: 2e9, isInherited: false });
+  await new Promise((resolve) => setTimeout(resolve));
   return counted;
 }
 
-test("a leap counts at the coordinator of the log's group, or at a replica if that has none", () => {
-  expect([1, 2, 3].map((coordinator) => isCounted(coordinator, "jobs"))).toEqual([true, false, true]);
-  expect(isCounted(1, "another log")).toBe(false);
+test("a leap counts at the coordinator of the log's group, or at a replica that stands in for it", async () => {
+  expect([await isCounted(1, "jobs"), await isCounted(2, "jobs"), await isCounted(3, "jobs")])
+    .toEqual([true, false, true]);
+  expect(await isCounted(2, "jobs", false)).toBe(true);
+  expect(await isCounted(1, "another log")).toBe(false);
 });
