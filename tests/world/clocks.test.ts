@@ -5,7 +5,6 @@ import { defaultLimits } from "../../core/limits.ts";
 import { parseTopology } from "../../core/topology.ts";
 import { unixMillis } from "../../edge/runtime.ts";
 import type { Services } from "../../services/services.ts";
-import { expectedFailure } from "../harness/expected_failure.ts";
 import { slow } from "../harness/slow.ts";
 import { wallStart } from "../sim/clocks.ts";
 import { addressOf } from "./network.ts";
@@ -190,25 +189,36 @@ for (const [layout, wrong] of sample(1, [["abc", [3]], ["aa", [1]], ["abb", [2, 
 
 const offBy = (ms: Millis): string => `off by ${Math.round(ms / 3_600_000) + 0} h`;
 
+// Both runs have the same clocks but for a constant, so no node can tell them apart, whatever it stores.
 for (const hours of [24, -24]) {
-  const wrongDate = (body: (cluster: Cluster) => Promise<void>) =>
-    expectedFailure("unconfirmed-clock-shifts-expiry", new RegExp(`off by ${hours} h`), body);
-
-  story(
-    `a date is right while an unconfirmed clock is off by ${hours} h`,
-    "abc",
-    wrongDate(async (cluster) => {
-      await cluster.start();
-      const { expiresAtMs } = await cluster.at(2).kv.put("b", "x", { ttlMs: 10 * minuteMs }) as Written;
-      cluster.world.crash(cluster.world.machines.get(3)!, "kill");
-      cluster.step(hours * 3_600_000, 2);
-      await cluster.restart(0, 1, 2);
-      expect(offBy((await cluster.at(2).kv.get("b"))!.expiresAtMs! - expiresAtMs!)).toBe(offBy(0));
-    }),
-  );
+  for (const isRight of [true, false]) {
+    story(
+      `unconfirmed dates follow a clock that was moved by ${hours} h to the ${
+        isRight ? "right" : "wrong"
+      } time`,
+      "abc",
+      async (cluster) => {
+        const stepMs = hours * 3_600_000;
+        if (isRight) cluster.step(-stepMs, 1, 2, 3);
+        await cluster.start();
+        await cluster.at(2).kv.put("b", "x", { ttlMs: 10 * minuteMs });
+        const dueMs = cluster.unixMs + 10 * minuteMs;
+        const reported = async () => offBy((await cluster.at(2).kv.get("b"))!.expiresAtMs! - dueMs);
+        cluster.world.crash(cluster.world.machines.get(3)!, "kill");
+        cluster.step(stepMs, 2);
+        await cluster.restart(0, 1, 2);
+        if (!isRight) {
+          expect(await reported()).toBe(offBy(stepMs));
+          cluster.step(-stepMs, 2);
+          await cluster.sleep(1_000);
+        }
+        expect(await reported()).toBe(offBy(0));
+      },
+    );
+  }
 }
 
-// To n1, this looks like the case above. So following the peer's clock there would make this one wrong.
+// To n1, this looks like a wrong clock above. So following the peer's clock there would make this one wrong.
 story(
   "after a downtime, a right clock gives right dates beside one that has stood still",
   "abc",
