@@ -1,6 +1,7 @@
 /** What a leap of the timestamps extends. */
 import { expect, test } from "bun:test";
 import { parsePosition } from "../../../core/position.ts";
+import type { Queue } from "../../../services/api.ts";
 import { postponeQueues } from "../../../services/queue/postponement.ts";
 import type { Cluster } from "../../harness/cluster.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";
@@ -57,7 +58,7 @@ async function startRunning() {
     take,
     /** By how many hours the delay has been extended. */
     async addedHours(node: number): Promise<number> {
-      const { jobs } = await cluster.node(node).log("jobs").jobs({ state: "delayed" });
+      const { jobs } = await (cluster.node(node).log("jobs") as Queue).jobs({ state: "delayed" });
       return Math.round((jobs[0]!.dueAtMs! - Date.now()) / hourMs) + 0;
     },
     [Symbol.asyncDispose]: () => cluster[Symbol.asyncDispose](),
@@ -113,4 +114,16 @@ slow.test("a replica that was down at a leap takes no job before the extension",
   await cluster.sleep(3_000);
   for (const release of releases) release();
   expect(await taken).toEqual([]);
+});
+
+slow.test("a restarted replica takes jobs while another one hangs", async () => {
+  await using running = await startRunning();
+  const { cluster, coordinator, followers: [restarted, other] } = running;
+  await cluster.restart([restarted!]);
+  await cluster.ready();
+  await cluster.node(coordinator).log("jobs").append("new");
+  const resume = cluster.pause(other!);
+  const { jobs } = await cluster.node(restarted!).log("jobs").consumer("w").take();
+  resume();
+  expect(jobs.map((job) => job.text())).toEqual(["new"]);
 });

@@ -3,6 +3,7 @@ import { expect, test } from "bun:test";
 import { noTimes } from "../../../core/timekeeper.ts";
 import { parseTopology } from "../../../core/topology.ts";
 import { QueuePostponement } from "../../../services/queue/postponement.ts";
+import { elapse } from "../../harness/until.ts";
 import { observeLeaps } from "./leaps.ts";
 
 const topology = parseTopology({
@@ -30,7 +31,7 @@ async function isCounted(coordinator: number, log: string, hasSeen = true): Prom
   let counted = false;
   observeLeaps(log, () => () => void (counted = true));
   QueuePostponement.of(...owner).add({ since: 0, from: 1e9, to: 2e9, isInherited: false });
-  await new Promise((resolve) => setTimeout(resolve));
+  await elapse(1, "the reply of the coordinator is handled");
   return counted;
 }
 
