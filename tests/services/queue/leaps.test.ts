@@ -107,6 +107,8 @@ slow.test("a replica that was down at a leap takes no job before the extension",
   await using running = await startRunning();
   const { cluster, coordinator, followers: [absent, other], take } = running;
   await cluster.stop(absent!);
+  // After a shorter downtime, it would resume at its former time, and see the leap itself.
+  await cluster.sleep(10_000);
   const releases = [coordinator, other!].map((node) => holdProposals(cluster, node));
   await leap(cluster, coordinator);
   await cluster.open(absent!);
