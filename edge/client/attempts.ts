@@ -17,6 +17,8 @@ import type { Throttle } from "./throttle.ts";
 /** How often a request is sent again after a refused stream, and a read after its last connection has broken. */
 const resendsMax = 8;
 const rereadsMax = 2;
+/** A node of 0.5.0 cannot tell whether a position is foreign, so this distance has to decide. */
+const uncheckedAheadMs = 10_000;
 
 /** Where an error comes from. `cluster`: the node has reported it, but may have it from another node. */
 export type Source = "connection" | "node" | "cluster";
@@ -37,6 +39,8 @@ export class Attempts {
   #refusedRound = -1;
   #resends = 0;
   #hasForgotten = false;
+  /** The client's position, if only nodes of 0.5.0 have refused it, as far ahead. Null once a later release has. */
+  #unchecked: unknown;
   /** The last error that a node reported. It is more informative than a later connection failure. */
   #reported: CarillonError | null = null;
   #ofOtherCluster: CarillonError | undefined;
@@ -63,10 +67,11 @@ export class Attempts {
     if (error.outcome !== "none") resends?.doubt(sent);
     const sentAt = sent.monoMs;
     if (isRefusedStream(error.cause) && this.#resends++ < resendsMax) return 0;
-    if (isTooEarly(error) && error.facts["foreign"] === true && !this.#hasForgotten) {
-      this.#nodes.seen.forget(error.facts["after"]);
-      this.#hasForgotten = true;
-      return 0;
+    if (isTooEarly(error) && !this.#hasForgotten) {
+      const { foreign, after, aheadMs } = error.facts;
+      if (foreign === true) return this.#startOver(after);
+      if (foreign === false) this.#unchecked = null;
+      else if (this.#unchecked !== null && aheadMs as number > uncheckedAheadMs) this.#unchecked = after;
     }
     if (error instanceof NoResponse) this.#nodes.timedOut(this.node, sentAt, error.ms);
     else {
@@ -90,6 +95,7 @@ export class Attempts {
     const order = this.#order ??= this.#nodes.from(this.node);
     this.node = order[++this.#tried % order.length]!;
     if (this.#tried < order.length) return 0;
+    if (this.#unchecked && !this.#hasForgotten) return this.#startOver(this.#unchecked);
     const waits = isOverload
       ? this.#throttle.isEnabled
       : isTooEarly(error) || this.#nodes.waitsForRate && isOverQuota(error);
@@ -118,6 +124,15 @@ export class Attempts {
       return error.outcome === "none" ? this.#reported : withOutcome(this.#reported, "unknown");
     }
     return error.outcome === "none" && error.code === "timeout" ? this.#reported ?? error : error;
+  }
+
+  /** Repeats the write without a position that is from before a restore. */
+  #startOver(position: unknown): number {
+    this.#nodes.seen.forget(position);
+    this.#hasForgotten = true;
+    this.#reported = null;
+    this.node = this.#order?.[this.#tried = 0] ?? this.node;
+    return 0;
   }
 
   #final(error: CarillonError): CarillonError {

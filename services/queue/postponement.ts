@@ -72,7 +72,9 @@ export class QueuePostponement {
   /** The leaps at which this replica has seen its state. */
   readonly #reached = new WeakSet<Leap>();
   /** The replica has missed no leap as long as this is its last checkpoint; -1 if it may have missed one. */
-  #sureSince: Stamp;
+  #sureSince: Stamp = -1;
+  /** The node had seen no leap when this was created, and reports all later ones to it. */
+  readonly #getsAllLeaps: boolean;
 
   static of(context: Context, hosted: Hosted<QueueMachine>): QueuePostponement {
     let known = postponements.get(hosted.machine);
@@ -85,7 +87,7 @@ export class QueuePostponement {
   constructor(context: Context, hosted: Hosted<QueueMachine>) {
     this.#context = context;
     this.#hosted = hosted;
-    this.#sureSince = context.orderer.startedEmpty && context.times().leaps.length === 0 ? 0 : -1;
+    this.#getsAllLeaps = context.times().leaps.length === 0;
   }
 
   /** The last timestamp at which a take that is proposed now may apply. A later one may follow an unknown leap. */
@@ -137,7 +139,9 @@ export class QueuePostponement {
       witnesses.map((node) =>
         this.#ask(node, now, now, options?.timeoutMs).catch((error: unknown) => {
           // Any other failure means that the node cannot order an extension either.
-          if (!(error instanceof CarillonError) || error.code === "timeout") throw error;
+          if (!(error instanceof CarillonError) || ["timeout", "overloaded"].includes(error.code)) {
+            throw error;
+          }
         })
       ),
     );
@@ -156,9 +160,13 @@ export class QueuePostponement {
 
   /** The replicas that may still owe the extension for a leap that this one has missed, as before its start. */
   #witnesses(): readonly NodeId[] {
-    const { home, restoredAt } = this.#hosted.replica;
+    const { home, restoredAt, firstStamp } = this.#hosted.replica;
     if (this.#sureSince === restoredAt.major) return [];
-    const { topology, self } = this.#context.orderer;
+    const { orderer: { topology, self }, times } = this.#context;
+    // An empty node may have replayed commands from before its start.
+    const hasSeenAll = this.#getsAllLeaps && restoredAt.major === 0 &&
+      firstStamp + toleranceMicros > times().knownSince;
+    if (hasSeenAll || topology.order.merge !== "ts") return [];
     const { learners, acceptors } = groupById(topology, home);
     const voters = learners.filter((node) => acceptors.includes(node));
     return (voters.length > 0 ? voters : learners).filter((node) => node !== self);
@@ -166,10 +174,10 @@ export class QueuePostponement {
 
   /** A follower's leap may be its own, as after a suspension, while the group's timestamps have run normally. */
   async #isConfirmed({ from, to }: Leap): Promise<boolean> {
-    const { mono, after, orderer } = this.#context;
+    const { mono, after, orderer, requests } = this.#context;
     const end = mono() + confirmWithinMs;
     // The group may have been removed meanwhile.
-    while (hasGroup(orderer.topology, this.#hosted.replica.home)) {
+    while (!requests.closed && hasGroup(orderer.topology, this.#hosted.replica.home)) {
       const node = this.#coordinator;
       if (node === null || mono() >= end) return false;
       const hasSeen = node === 0 ? null : await this.#ask(node, from, to, confirmWithinMs).catch(() => null);

@@ -111,6 +111,8 @@ export class Replica {
   #delegatedBy: Origin | undefined;
   /** The replica has received every command after this position itself, rather than through a checkpoint. */
   restoredAt: Position = start;
+  /** The timestamp of the first command that it has received; 0 before that. */
+  firstStamp = 0;
   /** The current delivery is for several groups that do not vote: multi-group, or from a spanning group. */
   #isShared = false;
   readonly #confirmations: Confirmations;
@@ -485,7 +487,7 @@ export class Replica {
     if (!this.#hooks.isEmpty) this.#hooks.before(position);
     this.#before = this.#applied;
     this.#applied = position;
-    this.commands++;
+    if (this.commands++ === 0) this.firstStamp = position.major;
     if (this.#participants !== noParticipants && position.group !== this.home) this.borrowed.add(position);
     if (end - at < headerBytes) return;
     // Listeners skip it unless its commit takes this back, so none of the ways in which a transaction fails can deliver it.

@@ -144,6 +144,6 @@ function behind(position: Position, aheadMs: Millis, foreign: boolean): Carillon
   }, {
     retryable: true,
     retryAfterMs: Math.min(aheadMs, orderWaitMsMax),
-    facts: { after, aheadMs, ...foreign && { foreign } },
+    facts: { after, aheadMs, foreign },
   });
 }

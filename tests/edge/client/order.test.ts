@@ -1,5 +1,6 @@
 /** A client's writes keep their order, although it sends them to nodes whose clocks differ. */
 import { expect, test } from "bun:test";
+import { CarillonError } from "../../../core/errors.ts";
 import { formatPosition, parsePosition } from "../../../core/position.ts";
 import type { Send } from "../../../edge/requests/send.ts";
 import type { Session } from "../../../mod.ts";
@@ -197,6 +198,29 @@ slow.test("a position from the far future blocks neither a client nor a session"
   );
 });
 
+slow.test("a client drops a far position that only nodes of 0.5.0 have refused", async () => {
+  await using cluster = await twoShards();
+  let aheadMs = 86_400_000;
+  const shifting = (send: Send): Send => async (url, outgoing) => {
+    const answer = await send(url, outgoing);
+    const header = (name: string) =>
+      name === "carillon-position" ? later(answer.header(name)!, aheadMs) : answer.header(name);
+    return { ...answer, header };
+  };
+  for (const node of ["a1", "a2"]) {
+    const order = cluster.at(node).clientOrder;
+    const follow = order.follow.bind(order);
+    order.follow = (...given) =>
+      follow(...given)?.catch(({ message, facts: { foreign: _, ...facts } }: CarillonError) => {
+        throw new CarillonError("behind", message, { retryable: true, retryAfterMs: 1_000, facts });
+      });
+  }
+  await using recorded = recordedClient(cluster, ["a1", "a2"], {}, shifting);
+  await recorded.client.kv.get("a");
+  aheadMs = 0;
+  expect(await cluster.time(() => put(recorded.client, "a"))).toBeLessThan(100);
+});
+
 slow.test("a region that has restarted while cut off drops no position of its cluster", async () => {
   const nodes = [...low, ...high].map((name) => ({ name, region: name[0]! }));
   await using cluster = await twoShards({ nodes }, { durability: "sync" });
@@ -229,7 +253,7 @@ slow.test("a position is foreign only once every group has been asked, and moves
   const send = async () =>
     await (await putAt(cluster, "a1", "a", { "carillon-after": later(began, 3_600_000) })).json();
   const resumes = high.map((node) => cluster.pause(node));
-  expect(await send()).not.toHaveProperty("foreign");
+  expect(await send()).toMatchObject({ code: "behind", foreign: false });
   for (const resume of resumes) resume();
   await cluster.sleep(3_000);
   expect(await send()).toMatchObject({ code: "behind", outcome: "none", foreign: true });

@@ -1,9 +1,12 @@
 /** What a leap of the timestamps extends. */
 import { expect, test } from "bun:test";
+import { rmSync } from "node:fs";
+import { CarillonError } from "../../../core/errors.ts";
 import { parsePosition } from "../../../core/position.ts";
 import type { Queue } from "../../../services/api.ts";
 import { postponeQueues } from "../../../services/queue/postponement.ts";
 import type { Cluster } from "../../harness/cluster.ts";
+import { failure } from "../../harness/failure.ts";
 import { startRegional } from "../../harness/regional_cluster.ts";
 import { slow } from "../../harness/slow.ts";
 import { onVirtualTime } from "../../harness/virtual_time.ts";
@@ -103,20 +106,28 @@ for (const fault of ["fails", "restarts", "is slow", "is slow and leaps again"])
   });
 }
 
-slow.test("a replica that was down at a leap takes no job before the extension", async () => {
-  await using running = await startRunning();
-  const { cluster, coordinator, followers: [absent, other], take } = running;
-  await cluster.stop(absent!);
-  // After a shorter downtime, it would resume at its former time, and see the leap itself.
-  await cluster.sleep(10_000);
-  const releases = [coordinator, other!].map((node) => holdProposals(cluster, node));
-  await leap(cluster, coordinator);
-  await cluster.open(absent!);
-  const taken = take(absent!);
-  await cluster.sleep(3_000);
-  for (const release of releases) release();
-  expect(await taken).toEqual([]);
-});
+for (const disk of ["its", "an empty"]) {
+  slow.test(`a replica that was down at a leap takes no job before the extension, with ${disk} disk`, async () => {
+    await using running = await startRunning();
+    const { cluster, coordinator, followers: [absent, other], take } = running;
+    await cluster.stop(absent!);
+    if (disk === "an empty") rmSync(cluster.directory(absent!), { recursive: true });
+    // After a shorter downtime, it would resume at its former time, and see the leap itself.
+    await cluster.sleep(10_000);
+    const releases = [coordinator, other!].map((node) => holdProposals(cluster, node));
+    if (disk === "its") await leap(cluster, coordinator);
+    else {
+      // Since the clocks agree with the timestamps, nothing shows the new node that there was a leap.
+      for (const node of cluster.ids) cluster.machine(node).clock.step(hourMs);
+      await cluster.sleep(33_000);
+    }
+    await cluster.open(absent!);
+    const taken = take(absent!);
+    await cluster.sleep(3_000);
+    for (const release of releases) release();
+    expect(await taken).toEqual([]);
+  });
+}
 
 slow.test("a restarted replica takes jobs while another one hangs", async () => {
   await using running = await startRunning();
@@ -128,4 +139,23 @@ slow.test("a restarted replica takes jobs while another one hangs", async () => 
   const { jobs } = await cluster.node(restarted!).log("jobs").consumer("w").take();
   resume();
   expect(jobs.map((job) => job.text())).toEqual(["new"]);
+});
+
+slow.test("a restarted replica takes no job while the others are too busy to order the extension", async () => {
+  await using running = await startRunning();
+  const { cluster, coordinator, followers: [absent, other], take } = running;
+  await cluster.stop(absent!);
+  await cluster.sleep(10_000);
+  const releases = [coordinator, other!].map((node) => {
+    const { orderer } = cluster.at(node).context;
+    const { propose } = orderer;
+    orderer.propose = (_group, _payload, refused) => refused(new CarillonError("overloaded", "Cannot order"));
+    return () => orderer.propose = propose;
+  });
+  await leap(cluster, coordinator);
+  await cluster.sleep(6_000);
+  await cluster.open(absent!);
+  expect(await failure(take(absent!))).toMatchObject({ code: "overloaded", outcome: "none" });
+  for (const release of releases) release();
+  expect(await take(absent!)).toEqual([]);
 });

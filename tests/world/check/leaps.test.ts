@@ -19,6 +19,7 @@ async function isCounted(coordinator: number, log: string, hasSeen = true): Prom
     {
       orderer: { topology, self: 1, coordinatorOf: () => coordinator },
       peers: { call: () => Promise.resolve(hasSeen) },
+      requests: { closed: false },
       times: () => noTimes,
       mono: () => 0,
       after: () => {},
