@@ -113,6 +113,7 @@ export type UnmetKind =
   | "move-failing"
   | "upgrade-held"
   | "erasure-overdue"
+  | "writes-failing"
   | "keys-hidden"
   | "unknown-peer"
   | "partition-stalled"

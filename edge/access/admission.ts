@@ -6,6 +6,7 @@ import { CarillonError } from "../../core/errors.ts";
 import { Effects } from "../../services/call/effects.ts";
 import type { Holder } from "../../services/call/peers/trail.ts";
 import type { Load } from "../../services/call/peers/transport.ts";
+import { WriteOutcomes } from "../../services/call/write_outcomes.ts";
 import type { Connection } from "../runtime.ts";
 import type { Timers } from "../util/timer.ts";
 import { OpenStreams, type StreamKind, type StreamLimits } from "./open_streams.ts";
@@ -93,6 +94,8 @@ interface SharedProgress {
 export class Admission {
   readonly clock: Timers;
   readonly readers: Readers;
+  /** Of all requests, because writes that are refused here never reach the dispatcher. */
+  readonly outcomes: WriteOutcomes = new WriteOutcomes(() => this.clock.mono());
   readonly #usual: AdmissionLimits;
   #limits: AdmissionLimits;
   #room: number;
@@ -105,6 +108,8 @@ export class Admission {
   #adaptedAtMs = 0;
   readonly #open: OpenStreams;
   #refused = 0;
+  /** Reused, because an error for each shed request would add to the overload. */
+  #shed: CarillonError | undefined;
   /** Requests whose body is arriving, oldest first. */
   readonly #receiving = new Set<Admitted>();
   /** Whether the timer that checks them is running. */
@@ -193,6 +198,7 @@ export class Admission {
     }
     this.hold(bytes, isRenewal, holder);
     this.#requests.add(holder, room);
+    if (!isRenewal) this.outcomes.onSuccess();
     return new Admitted(this, bytes, timeoutMs, isRenewal, holder);
   }
 
@@ -285,7 +291,7 @@ export class Admission {
 
   /** Counts a request that was refused with `refusal`. */
   count(): void {
-    this.#refused++;
+    this.#counted(this.#shed ??= this.refusal());
   }
 
   #poll(): void {
@@ -321,6 +327,7 @@ export class Admission {
 
   #counted(error: CarillonError): CarillonError {
     this.#refused++;
+    this.outcomes.onFailure(error);
     return error;
   }
 }

@@ -1,5 +1,6 @@
 /** The latency of requests for data, of all protocols: histograms by group, and the log of slow requests. */
 import type { GroupId, Millis } from "../../core/ids.ts";
+import { fairDeadlineMs } from "../../services/call/write_outcomes.ts";
 import { type Phase, phases, type PhaseTimer, roundedMs } from "../../services/phases.ts";
 import type { Happening } from "../health/event.ts";
 import { Histogram } from "../util/histogram.ts";
@@ -8,8 +9,6 @@ export const defaultSlowRequestMs = 500;
 /** The log takes this many slow requests at once, and then one for each interval. */
 const slowBurst = 10;
 const slowIntervalMs = 10_000;
-/** A healthy cluster may need this long, so an earlier timeout may be the caller's own doing. */
-const fairDeadlineMs = 1_000;
 /** Further groups share one series. */
 const latencyGroupsMax = 100;
 

@@ -51,7 +51,7 @@ import { PeerReports, type Reporter } from "./membership/peer_reports.ts";
 import { removed, type ResolvedOptions } from "./resolve.ts";
 import type { RunningNode } from "./start_node.ts";
 import { StopInquiry } from "./membership/stop_inquiry.ts";
-import { Unmet } from "./goals/unmet.ts";
+import { Unmet, type UnmetOptions } from "./goals/unmet.ts";
 import { knownHosts } from "../cluster/controllers/known_hosts.ts";
 import { MemberHealth } from "../cluster/controllers/member_health.ts";
 import { lostIn } from "../../core/view.ts";
@@ -73,6 +73,7 @@ export interface ClusterAgentOptions {
   readonly withholdsKey?: boolean;
   readonly servesEtcd?: boolean;
   readonly balancing: Pick<BalancingOptions, "samples" | "memory" | "sharedDisk" | "tuning">;
+  readonly admissions: UnmetOptions["admissions"];
   readonly reporter: Reporter;
   readonly log: (message: string) => void;
   readonly onRepair: (repair: Repair) => void;
@@ -115,6 +116,8 @@ export class ClusterAgent {
       document: () => this.#configStore?.newest ?? null,
       view: () => this.health.view(),
       erasure: () => checkpoints.erasure(),
+      backpressure: () => node.orderer.backlog(),
+      admissions: options.admissions,
       log,
     });
     const { disk } = node.checkpointing;

@@ -221,6 +221,7 @@ export class LocalNode implements LocalCarillon, Extensions {
       keys: options.keys ?? {},
       withholdsKey: resolved.withholdsKey === true,
       balancing: { samples: this.#samples, memory: this.#memory, sharedDisk, tuning: resolved.balance },
+      admissions: this.#admission.outcomes,
       servesEtcd: options.etcd !== undefined,
       log: (message) => options.onNotice?.(message),
       reporter: { status: () => this.#own.status() },

@@ -9,7 +9,9 @@ import { type Gate, gateOf } from "../call/gate.ts";
 import { followingRedirects, isRedirect } from "../call/peers/redirects.ts";
 import { checkStrict, passedByAll } from "../call/ordering/strict.ts";
 import { tightened } from "../call/arguments/strict_read.ts";
+import { type WriteOutcomes, writeOutcomesOf } from "../call/write_outcomes.ts";
 import { type Invoker, type Operation, optionsIn, runOn } from "../operations/operation.ts";
+import { type Step, writes } from "../txn/steps.ts";
 import { forward } from "./forward.ts";
 import { locate } from "./locate.ts";
 import { type Call, describe, localObject, type Subject } from "./subject.ts";
@@ -20,22 +22,32 @@ export class Dispatcher implements Invoker {
   readonly #subject: Subject;
   readonly #here: object;
   readonly #gate: Gate;
+  readonly #outcomes: WriteOutcomes;
 
   constructor(context: Context, subject: Subject) {
     this.#context = context;
     this.#subject = subject;
     this.#here = localObject(context, subject);
     this.#gate = gateOf(context);
+    this.#outcomes = writeOutcomesOf(context);
   }
 
   invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
+    const result = this.#pass(operation, args);
+    if (needsCommand(operation, args)) {
+      this.#outcomes.watch(result as Promise<unknown>, optionsIn<CallOptions>(operation, args)?.timeoutMs);
+    }
+    return result;
+  }
+
+  #pass<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
     const options = optionsIn<IdempotentOptions>(operation, args);
     // One bound for the whole call, which may be forwarded, or follow its data to another group.
     if (this.#gate.isOpen && (operation.effect === "read" || !lacksBound(this.#context, options))) {
       return this.#invoke(operation, args);
     }
     const run = (options: IdempotentOptions | undefined): Promise<unknown> =>
-      this.invoke(operation, withOptions(operation, args, options)) as Promise<unknown>;
+      this.#pass(operation, withOptions(operation, args, options)) as Promise<unknown>;
     if (this.#gate.isOpen) return asFirstAttempt(this.#context, options!, run) as Result;
     return this.#gate.pass(
       () => describe({ subject: this.#subject, operation, args }),
@@ -107,6 +119,11 @@ export class Dispatcher implements Invoker {
       ? runOn(this.#here, call.operation, call.args) as Promise<unknown>
       : forward(this.#context, call, groups);
   }
+}
+
+/** Others can succeed at a node that refuses writes: a renewal, a `take` without jobs, or `create` of an existing log. */
+function needsCommand({ effect, right, scope }: Operation, args: readonly unknown[]): boolean {
+  return effect === "write" && right !== "manage" && (scope !== "steps" || writes(args[0] as Step[]));
 }
 
 function withOptions<Args extends unknown[]>(

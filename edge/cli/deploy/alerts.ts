@@ -73,6 +73,13 @@ export function alertsOf(job: string): readonly Alert[] {
       "Run carillon doctor.",
     ),
     critical(
+      "WritesFailing",
+      `carillon_unmet_goals{kind="writes-failing"} > 0 ${undrained}`,
+      outageFor,
+      `All writes at ${node} fail`,
+      "Run carillon doctor, which names the cause.",
+    ),
+    critical(
       "OtherCluster",
       "carillon_other_cluster_peers > 0",
       outageFor,

@@ -1,8 +1,9 @@
-/** Findings from the cluster's list of unmet goals. Only a stalled partition is an error: other outages have their own findings. */
+/** Findings from the cluster's list of unmet goals. Only failing writes and a stalled partition are errors: other outages have their own findings. */
 import type { ClusterConfig, UnmetGoal, UnmetList } from "../../admin/api.ts";
 import { heldUpgrade } from "../../cluster/status/goals.ts";
 import { blockedMoves } from "../../cluster/status/move_status.ts";
 import { published } from "../../cluster/status/unmet_list.ts";
+import { span } from "../../util/units.ts";
 import { folded, goalText } from "../unmet.ts";
 import { type Finding, fine, type Report, warning, wrong } from "./findings.ts";
 
@@ -55,6 +56,14 @@ export function inferredList(cluster: ClusterConfig | null, reports: readonly Re
 function findingOf(goal: UnmetGoal): Finding {
   const { kind, node, isPending, needsOperator, ageMs, next = remedies[kind] ?? null } = goal;
   const what = isPending ? "change" : topics[kind] ?? (node === undefined ? "goals" : `node ${node}`);
+  if (kind === "writes-failing") {
+    const { text, outlook } = goal;
+    return wrong(
+      "writes",
+      `${text} (for ${span(ageMs)})`,
+      next === null ? outlook : `${outlook}; see: ${next}`,
+    );
+  }
   if (kind === "partition-stalled" && needsOperator && next !== null) {
     return wrong(what, goalText(goal), next);
   }

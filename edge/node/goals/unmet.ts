@@ -2,7 +2,6 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { Millis } from "../../../core/ids.ts";
 import type { NodeView } from "../../../core/view.ts";
-import type { Context } from "../../../services/call/context.ts";
 import { askNodes } from "../../../services/call/peers/ask_nodes.ts";
 import { handledCall } from "../../../services/call/peers/operations.ts";
 import type { UnmetList } from "../../cluster/document/config_view.ts";
@@ -18,13 +17,13 @@ import type { ErasureHealth } from "../../health/health.ts";
 import { nameOf } from "../../health/status.ts";
 import type { Logs } from "../../state_machine/api.ts";
 import { failureLog } from "../../util/failure_log.ts";
+import { FailingWrites, type WriteSources } from "./failing_writes.ts";
 import { HiddenKeys } from "./hidden_keys.ts";
 import { PartitionWatch } from "./partitions.ts";
 import { QueueWatch } from "./queue_watch.ts";
 import { UnknownPeers } from "./unknown_peers.ts";
 
-export interface UnmetOptions {
-  readonly context: Context;
+export interface UnmetOptions extends WriteSources {
   readonly carillon: Logs;
   readonly document: () => ClusterDocument | null;
   /** Includes the configuration group. */
@@ -53,6 +52,7 @@ export class Unmet {
   readonly #partitions: PartitionWatch;
   readonly #queues: QueueWatch;
   readonly #hidden: HiddenKeys;
+  readonly #writes: FailingWrites;
   readonly #onFailure: (error: unknown) => void;
   #sampledAt: Millis = -Infinity;
   /** A configuration that had no unmet goals while all nodes were up. */
@@ -64,6 +64,7 @@ export class Unmet {
     this.#partitions = new PartitionWatch({ ...options, onFailure: this.#onFailure });
     this.#queues = new QueueWatch(options.context);
     this.#hidden = new HiddenKeys(options.context);
+    this.#writes = new FailingWrites(options);
     this.unknownPeers = new UnknownPeers(options.context.orderer.topology, this.#mono);
     options.context.peers.handle(listCall, () => bounded(this.own()));
   }
@@ -75,6 +76,7 @@ export class Unmet {
 
   /** Call this often, so that goals age while no caller asks for them. */
   poll(): void {
+    this.#writes.poll();
     if (this.#mono() < this.#sampledAt + sampleMs) return;
     this.#sampledAt = this.#mono();
     void this.#partitions.pass();
@@ -127,6 +129,7 @@ export class Unmet {
     this.#setOwn([
       ...held === null ? [] : [heldUpgrade(held)],
       ...overdueErasure(name, erasure()),
+      ...this.#writes.goals(name),
       ...this.moves.goals(name),
       ...this.#partitions.goals(),
       ...this.#queues.pass(view),

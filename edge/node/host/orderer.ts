@@ -213,7 +213,7 @@ export class HostOrderer implements Orderer {
       refused(new CarillonError("closed", `Cannot order a command: this node is closed`));
     } else if (noRoom !== null) refused(noRoom);
     else {
-      const backlog = this.#backlog();
+      const backlog = this.backlog();
       if (backlog === null || this.#mayRenew(payload)) {
         this.#proposals.push({ ticket: ++this.#lastTicket, refused });
         return this.#lastTicket;
@@ -223,7 +223,8 @@ export class HostOrderer implements Orderer {
     return null;
   }
 
-  #backlog(): CarillonError | null {
+  /** The error of new commands while this node applies backpressure. */
+  backlog(): CarillonError | null {
     // On a full disk, the awaited checkpoint may itself be waiting for a command that frees space.
     if (this.throttled !== null && !this.full) return overloaded(this.throttled);
     return this.isBacklogged()

@@ -156,15 +156,18 @@ export class Upgraded {
     if (this.mayUseBase) return undefined;
     MARK: mark?.("upgrade: a command waits for the recorded level");
     return this.#until(() => this.mayUseBase, options).then(() => {
-      if (this.mayUseBase) return;
-      throw errorFrom("joining", {
-        action: `${what()} yet`,
-        text:
-          `this node has peers of 0.5.0, and has not seen that the cluster has command level ${baseLevel}`,
-        remark: '; nothing was written. If "carillon status" shows a lower level or a hold at those peers, ' +
-          'run "carillon upgrade finish" at one of them, or stop all nodes and upgrade them together',
-      }, { retryable: true, retryAfterMs: 1_000 });
+      if (!this.mayUseBase) throw this.belowBase(what());
     });
+  }
+
+  /** The error of every command unless `mayUseBase`. */
+  belowBase(action: string): CarillonError {
+    return errorFrom("joining", {
+      action: `${action} yet`,
+      text: `this node has peers of 0.5.0, and has not seen that the cluster has command level ${baseLevel}`,
+      remark: '; nothing was written. If "carillon status" shows a lower level or a hold at those peers, ' +
+        'run "carillon upgrade finish" at one of them, or stop all nodes and upgrade them together',
+    }, { retryable: true, retryAfterMs: 1_000 });
   }
 
   /** Records the current level in spite of a hold. Throws `joining` unless every node has it, or is `lost` and silent. */

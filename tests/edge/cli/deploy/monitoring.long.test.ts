@@ -40,6 +40,7 @@ const stories: Readonly<Record<string, Story>> = {
     ["carillon_failed_requests_total", "0+4x60", "0+60x60"],
     ['carillon_request_duration_seconds_count{group="fra",kind="read"}', "0+1000x60", "0+1000x60"],
   ],
+  WritesFailing: flag('carillon_unmet_goals{kind="writes-failing"}'),
   OtherCluster: flag("carillon_other_cluster_peers"),
   ClosedForRestore: flag("carillon_restoring"),
   // A restart is no reason for an alert.
