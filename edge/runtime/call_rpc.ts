@@ -1,6 +1,7 @@
 /** Requests over one HTTP/2 connection, with the trailers that gRPC needs and the fetch API lacks. */
 import { connect } from "node:http2";
 import type { PemPair } from "../runtime.ts";
+import { deferEnding } from "./http2_deno.ts";
 
 export interface RpcResponse {
   /** Headers and trailers together. */
@@ -22,6 +23,7 @@ export function connectRpc(
   timeoutMs: number,
 ): RpcConnection {
   const session = connect(origin, { ...tls, settings: { initialWindowSize: windowBytes } });
+  deferEnding(session);
   let failure: Error | null = null;
   session.on("error", (error) => failure ??= error);
   session.on("connect", () => session.destroyed || session.setLocalWindowSize(windowBytes));

@@ -12,6 +12,7 @@ import {
   type TlsOptions,
   type TLSSocket,
 } from "node:tls";
+import { deferEnding } from "./http2_deno.ts";
 import { type Address, headMs, idleMs } from "./serve.ts";
 
 /** Every HTTP/2 connection begins with this, and no HTTP/1.1 request does. */
@@ -44,7 +45,8 @@ export class SharedPort {
   readonly closed: Promise<void>;
   readonly #tcp: Server;
   readonly #sockets = new Set<Socket>();
-  readonly #sessions = new Set<ServerHttp2Session>();
+  /** Each with the function that destroys it. */
+  readonly #sessions = new Map<ServerHttp2Session, () => void>();
   #secure: TlsServer | null = null;
 
   constructor({ onRequest, connectionsMax = Infinity, tcp }: SharedPortOptions) {
@@ -65,7 +67,7 @@ export class SharedPort {
     });
     this.http2.on("sessionError", () => {}).on("session", (session) => {
       session.setLocalWindowSize(windowBytes * 4);
-      this.#sessions.add(session);
+      this.#sessions.set(session, deferEnding(session));
       session.on("close", () => this.#sessions.delete(session));
       // Open streams continue, and clients reconnect for new ones.
       session.setTimeout(idleMs, () => session.close());
@@ -121,13 +123,13 @@ export class SharedPort {
   /** Stops listening, and closes the connections that have no request in progress. */
   drain(): void {
     if (this.#tcp.listening) this.#tcp.close();
-    for (const session of this.#sessions) session.close();
+    for (const session of this.#sessions.keys()) session.close();
     this.http1.closeIdleConnections();
   }
 
   /** Closes all connections, and tells the clients of HTTP/2 first. */
   disconnectAll(): void {
-    for (const session of this.#sessions) session.destroy();
+    for (const destroy of this.#sessions.values()) destroy();
     for (const socket of this.#sockets) socket.destroy();
   }
 

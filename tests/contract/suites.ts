@@ -27,6 +27,7 @@ import { noise } from "./noise.ts";
 import { once } from "./once.ts";
 import { paths } from "./paths.ts";
 import { resets } from "./resets.ts";
+import { rpcClosing } from "./rpc_closing.ts";
 import { services } from "./services.ts";
 import { stalls } from "./stalls.ts";
 import { streams } from "./streams.ts";
@@ -65,6 +66,7 @@ export const suites: readonly Suite[] = [
   gateways,
   lengths,
   resets,
+  rpcClosing,
   jwts,
   client,
   tls,
