@@ -3,7 +3,7 @@ import { connect } from "node:net";
 import type { Runtime } from "../../edge/runtime.ts";
 import { connectRpc } from "../../edge/runtime/call_rpc.ts";
 import type { Exchange } from "../../edge/runtime/serve_rpc.ts";
-import { until } from "../harness/until.ts";
+import { elapse, until } from "../harness/until.ts";
 import { equal, test } from "./check.ts";
 
 const [data, headers, reset, settings, goAway] = [0, 1, 3, 4, 7];
@@ -79,6 +79,7 @@ function visit(port: number, first: number[], last: number[]): Promise<void> {
   return new Promise((resolve) => {
     const socket = connect(port, "127.0.0.1").on("error", () => {}).on("close", () => resolve());
     socket.write(Uint8Array.from([...preface, ...first]));
-    socket.once("data", () => setTimeout(() => socket.end(Uint8Array.from(last)), 20)).resume();
+    const end = (): void => void socket.end(Uint8Array.from(last));
+    socket.once("data", () => elapse(20, "the client parses no responses").then(end)).resume();
   });
 }
