@@ -176,7 +176,9 @@ export class Admission {
 
   /** Counts a request that an adapter refuses for a limit of its own, and returns the error. */
   refuse(reason: string): CarillonError {
-    return this.#counted(overloaded(reason));
+    // Such a limit, as that of watches, says nothing about writes.
+    this.#refused++;
+    return overloaded(reason);
   }
 
   /**

@@ -2,6 +2,7 @@
 import { CarillonError, type ErrorCode } from "../../../core/errors.ts";
 import type { Millis } from "../../../core/ids.ts";
 import { partsOf, statementOf } from "../../../core/reasons.ts";
+import type { NodeView } from "../../../core/view.ts";
 import type { Context } from "../../../services/call/context.ts";
 import { failingMs, type WriteOutcomes, writeOutcomesOf } from "../../../services/call/write_outcomes.ts";
 import { stallCheck } from "../../access/stall_check.ts";
@@ -16,6 +17,9 @@ const remedies: Readonly<Partial<Record<ErrorCode | "checkpoint-due", string>>> 
     "its journal shrinks once most replicas have written checkpoints: start those that are down, and check their disks and standard error",
   "overloaded": "check that its disk keeps up, and reduce the load",
   "disk-full": "free space on that disk",
+  "too-large": "give that node more memory (node.memoryMb), or delete data",
+  "joining":
+    'let the start or restore finish; during an upgrade, run "carillon upgrade finish" at a node of the older release, or stop all nodes and upgrade them together',
   "no-quorum": reconnect,
   "unreachable": reconnect,
   "timeout": `${reconnect}; if none is, ${inspect}`,
@@ -23,6 +27,8 @@ const remedies: Readonly<Partial<Record<ErrorCode | "checkpoint-due", string>>> 
 
 export interface WriteSources {
   readonly context: Context;
+  /** Includes the configuration group. */
+  readonly view: () => NodeView;
   /** The error with which the node refuses new commands now. */
   readonly backpressure: () => CarillonError | null;
   readonly admissions: WriteOutcomes;
@@ -33,8 +39,8 @@ export class FailingWrites {
   #refusing: { readonly since: Millis; readonly error: CarillonError } | null = null;
 
   constructor(sources: WriteSources) {
-    const { context } = this.#sources = sources;
-    writeOutcomesOf(context).isStalled = stallCheck(context, () => context.orderer.view());
+    const { context, view } = this.#sources = sources;
+    writeOutcomesOf(context).isStalled = stallCheck(context, view);
   }
 
   /** Call this several times a second, because backpressure comes and goes under load. */
@@ -64,19 +70,15 @@ function goal(self: string, state: string, thrown: unknown, ageMs: Millis): Unme
   const error = thrown instanceof CarillonError
     ? thrown
     : new CarillonError("internal", "Cannot write: an unexpected exception was thrown");
-  const { kind = error.code, remark = "", next } = partsOf(error);
-  // Where the error has a sentence of advice, that is the most specific.
-  const advice = /nothing was written\. (.+)/s.exec(remark)?.[1]!.replace(
-    /^./,
-    (first) => first.toLowerCase(),
-  );
-  // Callers that may read no data see the goal, so it names no key or log.
-  const cause = statementOf(error).replace(/"(?:[^"\\]|\\.)*"/g, '"…"').replace(/^Cannot .*?: /s, "");
+  const { kind = error.code, next } = partsOf(error);
+  // Callers that may read no data see the goal, so it has neither the action nor the quoted keys and logs.
+  const redacted = statementOf(error).replace(/"(?:[^"\\]|\\.)*"/g, '"…"');
+  const { text: cause } = partsOf(new CarillonError(error.code, redacted));
   return {
     kind: "writes-failing",
     subject: self,
     text: `${state} (${error.code}): ${cause}`,
-    outlook: advice ?? remedies[kind as ErrorCode] ?? remedies[error.code] ?? inspect,
+    outlook: remedies[kind as ErrorCode] ?? remedies[error.code] ?? inspect,
     needsOperator: true,
     ...next !== undefined && { next },
     ageMs,

@@ -1,7 +1,6 @@
 /** Keeps this node's part of the list of unmet goals, and gathers the parts of its peers. That needs no quorum. */
 import { CarillonError } from "../../../core/errors.ts";
 import type { Millis } from "../../../core/ids.ts";
-import type { NodeView } from "../../../core/view.ts";
 import { askNodes } from "../../../services/call/peers/ask_nodes.ts";
 import { handledCall } from "../../../services/call/peers/operations.ts";
 import type { UnmetList } from "../../cluster/document/config_view.ts";
@@ -26,8 +25,6 @@ import { UnknownPeers } from "./unknown_peers.ts";
 export interface UnmetOptions extends WriteSources {
   readonly carillon: Logs;
   readonly document: () => ClusterDocument | null;
-  /** Includes the configuration group. */
-  readonly view: () => NodeView;
   readonly erasure: () => ErasureHealth | null;
   readonly log: (message: string) => void;
 }

@@ -138,7 +138,7 @@ test("the report outlasts the pauses of a rare writer, and callers' errors do no
   expect(await diagnosis(cluster)).toContain("(internal): an unexpected exception was thrown");
 });
 
-test("doctor at another node reports a node that admits no request", async () => {
+test("doctor at any node reports a node that admits no request", async () => {
   await using cluster = await start(3);
   const { admission } = cluster.node("n1").components.access() as { admission: Admission };
   const held = [];
@@ -150,6 +150,7 @@ test("doctor at another node reports a node that admits no request", async () =>
   expect(await diagnosis(cluster, "n2")).toMatch(
     /^the last \d+ requests at n1 have all failed \(overloaded\)/,
   );
+  expect(await diagnosis(cluster, "n1")).toContain("(overloaded)");
   for (const one of held) one.leave();
   await kv.put("a", "1");
   expect(await isReported(cluster)).toBe(false);

@@ -112,6 +112,7 @@ export class WaitingRoom {
   }
 
   #refusal(): Error {
-    return this.#admission.refuse("this node has reached its limit of concurrent requests");
+    this.#admission.count();
+    return this.#admission.refusal();
   }
 }
