@@ -171,17 +171,21 @@ test("requests of any protocol time out, although the node is ready", async () =
     fetch(`${cluster.node("fra-1").etcdUrl}/v3/kv/put`, { method: "POST", body: '{"key":"YQ=="}' });
   expect((await etcdPut()).status).toBe(200);
   cluster.machine("fra-1").disk.slowMs = 3_600_000;
+  // The goal goes by the node's clock, which does not advance by a minute for each scrape.
+  const withoutGoal = async (): Promise<Scrape> =>
+    new Map([...await scrape(cluster)].filter(([series]) => !series.includes("writes-failing")));
   for (const request of [() => put(cluster, "fra-1", "a"), etcdPut]) {
-    const scrapes = [await scrape(cluster)];
+    const scrapes = [await withoutGoal()];
     while (scrapes.length < 6) {
       await request();
-      scrapes.push(await scrape(cluster));
+      scrapes.push(await withoutGoal());
     }
     checkAlerts(healthy, [
       { scrapes, from: 4, critical: ["RequestsFailing"] },
       { scrapes: [...scrapes.slice(0, 2), ...held(scrapes[2]!, 5)], from: 0, critical: [] },
     ]);
   }
+  checkAlerts(healthy, [{ scrapes: held(await scrape(cluster), 4), from: 2, critical: ["WritesFailing"] }]);
 });
 
 test("a rolling restart, and the drain and removal of a region, page nobody", async () => {
