@@ -5,7 +5,15 @@
 import type { CarillonError } from "../../../core/errors.ts";
 import type { Disk } from "../../runtime.ts";
 import { damageAt, missing, startupError } from "./damage.ts";
-import { alignFrame, alignSector, type Crc32, headerBytes, readHeader, sectorBytes } from "./frame.ts";
+import {
+  alignFrame,
+  alignSector,
+  type Crc32,
+  headerBytes,
+  readHeader,
+  sealFrame,
+  sectorBytes,
+} from "./frame.ts";
 import { segmentName } from "./segments.ts";
 import { wasSpare } from "./spares.ts";
 import type { SuperblockState } from "./superblock_codec.ts";
@@ -97,10 +105,14 @@ export async function checkTail(scanning: Scanning, last: End): Promise<Rest> {
         const unreadable = { name, window, next, dirtyEnd, isZeroFilled, chain: last.chain };
         const batch = await findBatch(scanning, unreadable);
         repair ??= batch && await findRepair(scanning, unreadable, batch);
+        repair ??= await findMark(scanning, unreadable);
         hasTrailer ||= batch !== null;
         // The empty frame before a trailer is no loss.
         const lacksRecords = batch === null || next < batch.start + batch.length;
         isDoubtful ||= isZeroFilled && lacksRecords && await wasWrittenWhole(scanning, unreadable);
+        // After a truncation, and in 0.5.0, no trailer tells that the zeros at `next` are padding.
+        isDoubtful ||= isZeroFilled && batch !== null && batch.start > next &&
+          await wasWrittenWhole(scanning, unreadable, batch.start);
       }
       if (number !== last.segment) continue;
       // In a recycled segment, only the headers distinguish a torn write from the previous contents.
@@ -166,17 +178,36 @@ async function findRepair(
   return { file: name, offset: batch.start + block, bytes, wasDamaged };
 }
 
-/** In a zero-filled segment, the part of a frame that a torn write has not reached is still zero. */
+/** A batch that is synced together with the mark before it does not prove that mark durable, but tells its content. */
+async function findMark(
+  { state: { seed }, crc32 }: Scanning,
+  { name, window, next, isZeroFilled, chain: { sequence, crc } }: Unreadable,
+): Promise<Repair | null> {
+  const offset = alignSector(next);
+  if (offset + sectorBytes >= window.size) return null;
+  const bytes = new Uint8Array(blockBytes);
+  const mark = { length: 0, sequence: sequence + 1, durable: sequence, previous: crc };
+  const markCrc = sealFrame(bytes, 0, mark, crc32, seed);
+  const header = readHeader(await bytesAt(window, offset + sectorBytes, headerBytes), 0, crc32, seed);
+  if (header?.sequence !== sequence + 2 || header.previous !== markCrc) return null;
+  const wasDamaged = isZeroFilled && !isZero(await bytesAt(window, offset, blockBytes));
+  return { file: name, offset, bytes, wasDamaged };
+}
+
+/** In a zero-filled segment, the part of the frame at `start` that a torn write has not reached is still zero. */
 async function wasWrittenWhole(
   { state, crc32 }: Scanning,
   { window, next, dirtyEnd, chain }: Unreadable,
+  start: number = next,
 ): Promise<boolean> {
-  const header = readHeader(await bytesAt(window, next, headerBytes), 0, crc32, state.seed);
+  const header = readHeader(await bytesAt(window, start, headerBytes), 0, crc32, state.seed);
   // A crash can leave a recycled segment without its marker.
   if (header !== null && header.sequence <= chain.sequence) return false;
-  const end = next + headerBytes + (header?.length ?? 0);
+  // An earlier frame is torn.
+  if (header !== null && start > next && header.sequence > chain.sequence + 1) return false;
+  const end = start + headerBytes + (header?.length ?? 0);
   if (dirtyEnd <= alignFrame(end)) return false;
-  for (let at = next, length = 0; at < end; at += length) {
+  for (let at = start, length = 0; at < end; at += length) {
     length = Math.min(blockBytes - at % blockBytes, end - at);
     if (isZero(await bytesAt(window, at, length))) return false;
   }

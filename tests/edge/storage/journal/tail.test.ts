@@ -99,6 +99,29 @@ test("damage that parity cannot restore is no torn tail, so the node rejoins", a
   }
 });
 
+test("a damaged mark is restored if the last batch was synced together with it", async () => {
+  const [disk, clock] = [new FaultyDisk(), new HandClock()];
+  const { journal } = await open(disk, { clock });
+  await append(journal, first);
+  await clock.pass(1_000);
+  await append(journal, accept(1, 2));
+  expect(journal.stats().bytesWritten).toBe(3 * 4_096);
+  const killed = disk.kill();
+  const original = killed.bytes(segment).slice();
+  killed.flip(segment, 4_096 + 10);
+  const { records, recovery } = await reopen(killed);
+  expect([records, recovery.repaired]).toEqual([[first, accept(1, 2)], [segment]]);
+  expect(killed.losePower(() => 0).bytes(segment)).toEqual(original);
+});
+
+test("damage is no torn tail after a batch without a trailer either", async () => {
+  const { disk } = await killedAfter(accept(1, 2, 1, 9_000));
+  // As after a truncation, or from 0.5.0.
+  disk.bytes(segment).fill(0, 3_072, 4_096);
+  for (const at of [5_000, 11_000]) disk.flip(segment, at);
+  await expect(reopen(disk)).rejects.toThrow("record 2 was written whole and is unreadable");
+});
+
 test("a node without peers starts if its disk has garbled a write in flight", async () => {
   const { disk } = await killedAfter(accept(1, 2));
   disk.bytes(segment).fill(0x55, 8_192, 9_192);
@@ -126,5 +149,28 @@ slow.test("whichever blocks of a write reach the disk, twice in a row, it is no 
         if (next() < lost) disk.bytes(segment).set(before.subarray(at, at + 512), at);
       }
     }
+  }
+});
+
+slow.test("whichever blocks of several unsynced batches and marks reach the disk, it is no damage", async () => {
+  for (let seed = 1; seed <= 150; seed++) {
+    const next = random(seed);
+    const [disk, clock] = [new FaultyDisk(), new HandClock()];
+    const { journal } = await open(disk, { clock, durability: "async" });
+    await append(journal, first);
+    await clock.pass(1_000);
+    const kept = [first];
+    for (let batches = 0; batches < 3; batches++) {
+      const batch = [1, 2, 3].map((n) => accept(1, kept.length + n, 1, Math.floor(next() ** 3 * 3_000)));
+      await append(journal, ...batch);
+      kept.push(...batch);
+    }
+    const killed = disk.kill();
+    const bytes = killed.bytes(segment);
+    const lost = next() ** 2;
+    for (let at = 4_096; at < bytes.length; at += 512) if (next() < lost) bytes.fill(0, at, at + 512);
+    const { records, recovery } = await reopen(killed);
+    expect([seed, records, recovery.repaired ?? recovery.truncated])
+      .toEqual([seed, kept.slice(0, records.length), undefined]);
   }
 });
