@@ -75,8 +75,8 @@ export async function recoverNode(options: RecoverOptions, events: JournalEvents
     // Otherwise the release gate marks the directory, before the first peer can help to write a command.
     if (journal.level < baseLevel && writesAlone(options)) await journal.markLevel(currentLevel);
     if (distrustsEmpty(options) && await isUnconfirmed(disk, recovery)) core.distrust();
+    if (recovery.truncated) core.loseEnd();
     if (recovery.rejoining) core.forget(recovery.lost);
-    else if (recovery.truncated) core.loseEnd();
     for (const { id } of allGroups(topology)) {
       core.restoreTrimmed(id, journal.oldest(id) - 1, recovery.damage.length > 0);
     }

@@ -34,7 +34,7 @@ export function healthOf(
     // peers.
     repairs: () => {
       const { damages } = node.journalStats();
-      const { length } = node.recovery.damage;
+      const length = node.recovery.damage.length + (node.recovery.truncated ? 1 : 0);
       const rejoined = node.view().groups.every(({ group, voting }) =>
         voting || !hasGroup(topology, group) || !groupById(topology, group).acceptors.includes(self)
       );

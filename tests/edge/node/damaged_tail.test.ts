@@ -2,8 +2,11 @@
 import { expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { runtime } from "#runtime";
 import { parseTopology } from "../../../core/topology.ts";
+import { EarlyEvents, recoverNode } from "../../../edge/node/recover.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { FaultyDisk } from "../../harness/faulty_disk.ts";
 import { slow } from "../../harness/slow.ts";
 
 const topology = parseTopology({ nodes: [{ name: "n1" }, { name: "n2" }, { name: "n3" }] });
@@ -47,6 +50,7 @@ slow.test("a node whose last batch is destroyed does not vote until all acceptor
   await cluster.restart(["n2"]);
   await cluster.sleep(5_000);
   await expect(cluster.node("n3").kv.get("balance")).rejects.toThrow("Cannot ");
+  expect(await cluster.node("n2").admin.metrics()).toContain("carillon_journal_repaired_records_total 0");
   await cluster.open("n1");
   await cluster.ready();
   expect((await cluster.node("n3").kv.get("balance"))?.text()).toBe("new balance");
@@ -55,6 +59,29 @@ slow.test("a node whose last batch is destroyed does not vote until all acceptor
   await cluster.restart(["n2"]);
   await cluster.ready("n2", "n3");
   await cluster.node("n2").kv.put("balance", "newer");
+});
+
+test("a new journal that loses its end while it rejoins no longer covers its incarnations", async () => {
+  const disk = new FaultyDisk();
+  const recover = () =>
+    recoverNode({
+      runtime: { ...runtime, openDisk: () => Promise.resolve(disk) },
+      topology,
+      self: 1,
+      data: disk.root,
+      durability: "sync",
+      segmentBytes: 64 << 10,
+      log: () => {},
+    }, new EarlyEvents());
+  const life = { kind: "life", incarnation: 7 } as const;
+  const { journal } = await recover();
+  await new Promise((resolve) => journal.append([life], resolve));
+  await journal.close();
+  disk.bytes("journal-00000001").fill(0x55, 8_192, 9_192);
+  const second = await recover();
+  await second.journal.close();
+  expect(second.recovery).toMatchObject({ rejoining: true, lost: false, truncated: true });
+  expect(second.core.bases()).not.toContainEqual(life);
 });
 
 for (const count of [1, 2, 3]) {
