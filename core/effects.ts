@@ -30,7 +30,8 @@ export type Input =
   /**
    * Multicasts a command to one group. The ticket (positive, unique in this process) is returned
    * only in a refusal; responses are up to the service. After `dueAt` on the monotonic clock, the
-   * command is refused with `timeout`. Default: no deadline.
+   * command is refused with `timeout`. Default: no deadline. If it `expires`, it is not ordered long after `dueAt` either.
+   * All members of the group must then have command level 7.
    */
   | {
     readonly kind: "propose";
@@ -38,6 +39,7 @@ export type Input =
     readonly group: GroupId;
     readonly payload: Uint8Array;
     readonly dueAt?: Millis;
+    readonly expires?: boolean;
     readonly pace?: Pace | undefined;
   }
   /**

@@ -2,8 +2,8 @@
 import type { Ballot, Instance, Origin, Stamp } from "./ids.ts";
 
 /**
- * Commands that one proposer submitted together. A batch is always resent unchanged, so (origin,
- * sequence) identifies it permanently, and a second occurrence in a log has no effect.
+ * Commands that one proposer submitted together. A batch is resent unchanged or as a void one, so (origin,
+ * sequence) identifies its commands permanently, and a second occurrence in a log has no effect.
  */
 export interface Batch {
   readonly origin: Origin;
@@ -17,6 +17,17 @@ export interface Batch {
    * Other groups have the same commands: see multi_group.ts. Such a batch has an entry of its own.
    */
   readonly isMultiGroup?: true;
+  /** In a proposal: the coordinator drops this copy rather than give it a later timestamp. It is not part of the log. */
+  readonly deadline?: Stamp;
+}
+
+/** Takes the place of a batch that its proposer has given up, so that the sequence has no gap. Its one command is empty. */
+export function voided({ origin, sequence }: Batch): Batch {
+  return { origin, sequence, count: 1, bytes: new Uint8Array(4) };
+}
+
+export function isVoid({ bytes }: Batch): boolean {
+  return bytes.byteLength === 4;
 }
 
 /**

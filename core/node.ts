@@ -545,12 +545,14 @@ export class CoreNode {
     this.#heartbeats.onHeartbeat(from, message);
   }
 
-  #propose({ ticket, group: id, payload, dueAt = Infinity, pace }: Input & { kind: "propose" }): void {
+  #propose(input: Input & { kind: "propose" }): void {
+    const { ticket, group: id, payload, dueAt = Infinity, pace } = input;
+    const end = input.expires ? dueAt : Infinity;
     const { out, now } = this.#context;
     const group = this.#groups.get(id);
     if (now > dueAt) out.refuse({ ticket, ...tooLate });
-    else if (this.#context.isSparse && this.#isOutside(id)) this.#outside.propose(id, ticket, payload);
-    else if (group) group.proposer.propose(ticket, payload, pace);
+    else if (this.#context.isSparse && this.#isOutside(id)) this.#outside.propose(id, ticket, payload, end);
+    else if (group) group.proposer.propose(ticket, payload, end, pace);
     else out.refuse({ ticket, code: "internal", reason: `this node is not a member of group ${id}` });
   }
 

@@ -30,9 +30,9 @@ export class Outside {
     this.#parts = parts;
   }
 
-  propose(id: GroupId, ticket: number, payload: Uint8Array): void {
+  propose(id: GroupId, ticket: number, payload: Uint8Array, expiresAt: Millis): void {
     if (!this.#routes.has(id)) this.#routes.set(id, new Route(id, this.#context, this.#parts));
-    this.#routes.get(id)!.proposer.propose(ticket, payload);
+    this.#routes.get(id)!.proposer.propose(ticket, payload, expiresAt);
   }
 
   pendingCommands(id: GroupId): number {

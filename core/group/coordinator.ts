@@ -217,9 +217,26 @@ export class Coordinator {
       }
       this.#queueBytes -= bytes;
       turnBytes += bytes;
-      this.#propose("batch", this.#queue.slice(first, taken), count, count);
+      this.#proposeInTime(this.#queue.slice(first, taken));
     }
     if (taken > 0) this.#queue = this.#queue.slice(taken);
+  }
+
+  /** Drops the batches whose deadline has passed. Their proposers send them again, with a new deadline or void. */
+  #proposeInTime(batches: readonly Batch[]): void {
+    const stamp = this.#group.clock.ahead;
+    const inTime: Batch[] = [];
+    let count = 0;
+    for (const batch of batches) {
+      if (stamp > (batch.deadline ?? Infinity)) {
+        MARK: mark?.("deadline: a coordinator drops a late batch");
+        this.#taken.get(batch.origin)?.delete(batch.sequence);
+        continue;
+      }
+      inTime.push(batch);
+      count += batch.count;
+    }
+    if (count > 0) this.#propose("batch", inTime, count, count);
   }
 
   /**

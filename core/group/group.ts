@@ -312,6 +312,8 @@ export class Group {
     this.#beats.set(from, beat);
     if (isFirst && this.id !== metaId && !this.shape.others.includes(from)) this.#adoptMembers();
     this.#slotsSeen = Math.max(this.#slotsSeen, beat.slots);
+    // Comes first, because the batches that are sent to a new coordinator take their deadlines from this clock.
+    this.context.clock.see(beat.clock - this.spec.leadMicros);
     // A coordinator of the current epoch has decided the entry that began it.
     if (beat.coordinates !== 0 && !this.epochs.isOver(beat.decided)) {
       this.election.onCoordinatorMessage(beat.coordinates);
@@ -328,7 +330,6 @@ export class Group {
       this.learner.vote(from, beat.logBallot, beat.voted);
       this.advance();
     }
-    this.context.clock.see(beat.clock - this.spec.leadMicros);
     // A peer that has promised a higher ballot may know decisions of that ballot, which this log
     // need not contain. Fetching its entries resolves that (see `Acceptor.conclude`).
     if (beat.logBallot === this.log.ballot && beat.logBallot !== 0 && beat.promised === beat.logBallot) {

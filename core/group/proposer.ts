@@ -3,12 +3,16 @@
  * batch to the coordinator, and resends it after a coordinator change or a timeout.
  *
  * Replicas recognize a repeated batch by its number, so a batch that is resent must not be split or merged.
+ *
+ * A batch may expire. Each copy then carries the time that is left as a timestamp, after which the coordinator drops it. Only this
+ * node's monotonic clock ends the resends, so a wrong timestamp costs one of them (docs/design/calls.md#deadlines-of-writes).
  */
-import { type Batch, batchOverheadBytes, type Entry, packCommands } from "../entry.ts";
+import { type Batch, batchOverheadBytes, type Entry, packCommands, voided } from "../entry.ts";
 import type { Pace, Refusal } from "../effects.ts";
 import type { Context } from "../context.ts";
 import { noCoordinator } from "../founding.ts";
 import { type Ballot, type GroupId, type Millis, type NodeId, type Origin, origin } from "../ids.ts";
+import { mark } from "../mark.ts";
 import { hasCommitVotes } from "../multi_group.ts";
 import type { GroupSpec } from "../topology.ts";
 
@@ -29,6 +33,7 @@ export interface ProposerGroup {
 interface Pending {
   readonly batch: Batch;
   readonly isFollowed: boolean;
+  readonly expiresAt: Millis;
   /** The ballot of the coordinator that it was last sent to; 0 if it has not been sent. */
   sentIn: Ballot;
   sendAgainAt: Millis;
@@ -39,12 +44,18 @@ interface Pending {
 const noCoordinatorMs = 2_000;
 /** How long commands of pace `entry` are held. They may then wait for one more tick. */
 const holdMs = 95;
+/** A command shares a batch only with those that expire this close to the first one. */
+const expirySpreadMs = 125;
+/** Added to a deadline, because this node's hybrid clock may be behind the coordinator's. */
+const graceMs = 1_000;
 
 export class Proposer {
   readonly #group: ProposerGroup;
   readonly #origin: Origin;
   #open: Uint8Array[] = [];
   #openBytes = 0;
+  /** When the first of the open commands expires. */
+  #expiresAt: Millis = Infinity;
   /** None of the open commands needs an entry of its own. */
   #canWait = true;
   /** All open commands have the pace `followed`. */
@@ -79,12 +90,15 @@ export class Proposer {
     return Math.min(this.#resendAt, this.#heldUntil ?? Infinity);
   }
 
-  propose(ticket: number, payload: Uint8Array, pace?: Pace): void {
+  propose(ticket: number, payload: Uint8Array, expiresAt: Millis, pace?: Pace): void {
     const { context, context: { limits } } = this.#group;
     const refusal = this.refusal(payload.byteLength);
     if (refusal !== null) return context.out.refuse({ ticket, ...refusal });
     if (pace !== "entry") this.#heldUntil = null;
     else if (this.#open.length === 0) this.#heldUntil = context.now + holdMs;
+    const fits = expiresAt === this.#expiresAt || Math.abs(expiresAt - this.#expiresAt) <= expirySpreadMs;
+    if (this.#open.length > 0 && !fits) this.#close();
+    if (this.#open.length === 0) this.#expiresAt = expiresAt;
     this.#open.push(payload);
     this.#canWait &&= pace !== undefined;
     this.#areFollowed &&= pace === "followed";
@@ -133,7 +147,8 @@ export class Proposer {
     this.#openBytes = 0;
     this.#canWait = true;
     this.#heldUntil = null;
-    this.#add({ origin: this.#origin, sequence: this.reserve(), count, bytes }, this.#areFollowed);
+    const batch = { origin: this.#origin, sequence: this.reserve(), count, bytes };
+    this.#add(batch, this.#areFollowed, this.#expiresAt + expirySpreadMs);
     this.#areFollowed = true;
   }
 
@@ -148,7 +163,7 @@ export class Proposer {
   /** Proposes this group's part of a multi-group batch (see core/multi_group.ts). */
   join(sequence: number, count: number, bytes: Uint8Array): void {
     const batch = { origin: this.#origin, sequence, count, bytes, isMultiGroup: true } as const;
-    this.#add(batch, hasCommitVotes(batch));
+    this.#add(batch, hasCommitVotes(batch), Infinity);
     // A coordinator logs the part only at its timestamp, and releases the held commands then.
     if (this.#group.lease.holder !== this.#group.context.self) this.#heldUntil = null;
   }
@@ -158,13 +173,14 @@ export class Proposer {
     return origin === this.#origin && this.#pending.get(sequence)?.isFollowed === true;
   }
 
-  #add(batch: Batch, isFollowed: boolean): void {
+  #add(batch: Batch, isFollowed: boolean, expiresAt: Millis): void {
     const { now } = this.#group.context;
     const waitMs = this.#backOffMs();
-    this.#pending.set(batch.sequence, { batch, isFollowed, sentIn: 0, sendAgainAt: now + waitMs, waitMs });
+    const sendAgainAt = now + waitMs;
+    this.#pending.set(batch.sequence, { batch, isFollowed, expiresAt, sentIn: 0, sendAgainAt, waitMs });
     this.#count(batch, 1);
     this.#fresh.push(batch);
-    this.#resendAt = Math.min(this.#resendAt, now + waitMs);
+    this.#resendAt = Math.min(this.#resendAt, sendAgainAt);
   }
 
   /** `isEntrySoon`: this node coordinates, and will propose another entry within a tick. */
@@ -226,10 +242,14 @@ export class Proposer {
     this.#send(batches);
   }
 
-  #send(batches: readonly Batch[]): void {
+  #send(originals: readonly Batch[]): void {
     const { lease, context } = this.#group;
     if (lease.holder === 0) return;
-    for (const { sequence } of batches) this.#pending.get(sequence)!.sentIn = lease.ballot;
+    const batches = originals.map(({ sequence }) => {
+      const pending = this.#pending.get(sequence)!;
+      pending.sentIn = lease.ballot;
+      return this.#copyOf(pending);
+    });
     // Send in chunks: links limit the message size, and a new coordinator may need everything
     // pending.
     for (let from = 0, end = 0, bytes = 0; end < batches.length; from = end, bytes = 0) {
@@ -238,6 +258,22 @@ export class Proposer {
       }
       this.#group.send(batches.slice(from, end));
     }
+  }
+
+  /** The original is kept, because an earlier copy may have been logged, and its entry arrives without the payload. */
+  #copyOf({ batch, expiresAt }: Pending): Batch {
+    if (expiresAt === Infinity) return batch;
+    const { spec, context: { now, clock } } = this.#group;
+    MARK: mark?.("deadline: a batch has expired at its proposer", now > expiresAt);
+    if (now > expiresAt) return voided(batch);
+    const deadline = Math.ceil(clock.last + spec.leadMicros + (expiresAt - now + graceMs) * 1_000);
+    return {
+      origin: batch.origin,
+      sequence: batch.sequence,
+      count: batch.count,
+      bytes: batch.bytes,
+      deadline,
+    };
   }
 
   /** A receipt names these batches as decided. */

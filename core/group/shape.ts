@@ -4,7 +4,7 @@
  * everything goes to the successor, and a payload crosses each link once. Safety does not depend on
  * routing: the same votes are counted, and a skipped member fetches.
  */
-import type { Batch, Entry } from "../entry.ts";
+import { type Batch, type Entry, isVoid } from "../entry.ts";
 import type { Ballot, Instance, Millis, NodeId, Origin, Stamp } from "../ids.ts";
 import { ballotNode, originNode } from "../ids.ts";
 import type { Accept, AcceptorVote, Propose } from "../message.ts";
@@ -259,7 +259,7 @@ export class Shape {
 
   #keep(batch: Batch): void {
     const { repeats, context } = this.#group;
-    if (repeats.has(batch.origin, batch.sequence)) return;
+    if (isVoid(batch) || repeats.has(batch.origin, batch.sequence)) return;
     let cached = this.#cache.get(batch.origin);
     if (!cached) this.#cache.set(batch.origin, cached = new Map());
     if (cached.has(batch.sequence)) return;
@@ -301,7 +301,8 @@ function referring(entry: Entry, whose: (proposer: NodeId) => boolean): Entry {
   if (entry.kind !== "batch") return entry;
   let changed = false;
   const batches = entry.batches.map((batch) => {
-    if (!whose(originNode(batch.origin))) return batch;
+    // The receiver would fill in the commands that a void batch replaces.
+    if (isVoid(batch) || !whose(originNode(batch.origin))) return batch;
     changed = true;
     return { ...batch, bytes: noBytes };
   });

@@ -4,6 +4,7 @@
  * of bytes is the encoding of what it decodes to.
  */
 import { unreachable } from "../../core/assert.ts";
+import type { Batch } from "../../core/entry.ts";
 import type {
   AcceptorVote,
   Acknowledged,
@@ -66,6 +67,9 @@ const kind = {
   heartbeatOfCluster: 34,
 } as const;
 
+/** Added to the kind of a `propose` or `submit` if any batch has a deadline. One for each batch then follows; 0 for none. */
+const deadlinesBit = 128;
+
 const outcomes: readonly TraceOutcome[] = ["asked", "kept", "missed", "forgotten"];
 
 const modes: readonly (HeartbeatMode | undefined)[] = [undefined, "neighbour", "watch", "reply"];
@@ -90,17 +94,15 @@ function kindOf(message: Message): number {
 /** Appends the message; the writer's earlier content stays. */
 export function encodeMessage(writer: Writer, message: Message): void {
   writer.u8(messageVersion);
-  writer.u8(kindOf(message));
+  const isTimed = "batches" in message && message.batches.some(({ deadline }) => deadline !== undefined);
+  writer.u8(kindOf(message) + (isTimed ? deadlinesBit : 0));
   switch (message.kind) {
     case "propose":
+    case "submit":
       writer.u16(message.group);
       if (message.after !== undefined) writer.u53(message.after);
       writeBatches(writer, message.batches);
-      return;
-    case "submit":
-      writer.u16(message.group);
-      writer.u53(message.after);
-      writeBatches(writer, message.batches);
+      if (isTimed) { for (const { deadline = 0 } of message.batches) writer.u53(deadline); }
       return;
     case "receipt":
       writer.u16(message.group);
@@ -292,16 +294,34 @@ function readOutcome(reader: Reader): TraceOutcome {
   return outcome;
 }
 
+function readProposed(reader: Reader, tag: number): Batch[] {
+  const batches = readBatches(reader);
+  if (tag < deadlinesBit) return batches;
+  const deadlines = batches.map(() => reader.u53());
+  if (!deadlines.some(Boolean)) throw new DecodeError("a proposal with deadlines has none");
+  return batches.map((batch, at) =>
+    deadlines[at] === 0 ? batch : Object.assign(batch, { deadline: deadlines[at]! })
+  );
+}
+
 // Object literals evaluate their fields from top to bottom: the order of the lines is the layout.
 function readMessage(reader: Reader): Message {
   const tag = reader.u8();
   switch (tag) {
     case kind.propose:
-      return { kind: "propose", group: reader.u16(), batches: readBatches(reader) };
+    case kind.propose + deadlinesBit:
+      return { kind: "propose", group: reader.u16(), batches: readProposed(reader, tag) };
     case kind.proposeAfter:
-      return { kind: "propose", group: reader.u16(), after: reader.u53(), batches: readBatches(reader) };
+    case kind.proposeAfter + deadlinesBit:
+      return {
+        kind: "propose",
+        group: reader.u16(),
+        after: reader.u53(),
+        batches: readProposed(reader, tag),
+      };
     case kind.submit:
-      return { kind: "submit", group: reader.u16(), after: reader.u53(), batches: readBatches(reader) };
+    case kind.submit + deadlinesBit:
+      return { kind: "submit", group: reader.u16(), after: reader.u53(), batches: readProposed(reader, tag) };
     case kind.receipt:
       return {
         kind: "receipt",

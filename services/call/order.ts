@@ -17,6 +17,7 @@ import { asFirstAttempt, firstSince, lacksBound } from "./idempotency/first_atte
 import { fewClaims } from "./memory/growth.ts";
 import { refuseGrowth } from "./memory/new_keys.ts";
 import { inTurn } from "./memory/parked_turn.ts";
+import { callerEndOf, hasDeadlines } from "./peers/deadline.ts";
 import { type Elsewhere, sendOnBalance } from "./quotas/shards.ts";
 import { resendsOf } from "./idempotency/resends.ts";
 import { resentSince } from "./idempotency/resent_since.ts";
@@ -243,22 +244,31 @@ function sendAdmitted<T>(context: Context, command: Command, parts: number): Pro
     ? () => blockerOf(context, groups ?? [group], service, bytes)
     : undefined;
   const call = { what, options, write: true, parts, cause };
+  const timeoutMs = options?.timeoutMs ?? limits.timeoutMs;
+  let endsAt = callerEndOf(options);
   const replies = requests.ask<T>(call, function start(request): void {
     if (restoreGate.isActive) restoreGate.check([...groups ?? [group], ...awaited ?? []], what);
-    if (!isRemote(context, command)) {
-      if (outages.holds(group, request, what, start)) return;
-      if (awaited?.some((id) => outages.holds(id, request, what, start))) return;
-    }
+    const isHeld = !isRemote(context, command) &&
+      (outages.holds(group, request, what, start) ||
+        awaited?.some((id) => outages.holds(id, request, what, start)));
+    if (isHeld) return void (endsAt = Math.min(endsAt, context.mono() + timeoutMs));
     if (service < keyedBit && commit.isParking) {
       refuseBlocked(context, groups ?? [group], service, bytes, what);
     }
-    const timeoutMs = options?.timeoutMs ?? limits.timeoutMs;
+    const leftMs = endsAt === Infinity ? timeoutMs : Math.min(timeoutMs, endsAt - context.mono());
     if (isMultiGroup(command)) {
-      end = commit.propose({ ...command, request, timeoutMs, groups: groups! });
+      end = commit.propose({ ...command, request, timeoutMs: leftMs, groups: groups! });
     } else {
       const refused = (error: CarillonError): void =>
         requests.fail(request, error.code === "timeout" ? reworded(error, { action: what() }) : error);
-      orderer.propose(group, stamp(bytes, service, request), refused, timeoutMs);
+      orderer.propose(
+        group,
+        stamp(bytes, service, request),
+        refused,
+        leftMs,
+        undefined,
+        hasDeadlines(context),
+      );
     }
   });
   if (isMultiGroup(command)) replies.then(() => end?.(), () => end?.());

@@ -131,6 +131,7 @@ export interface Orderer {
    * Multicasts to one group. Nothing is returned: the caller recognizes its command among the deliveries. `refused`
    * is called, at most once, if the command was not and will not be ordered. A command that has not been sent after
    * `withinMs` is refused with `timeout`, because its caller is no longer waiting. Without `pace`, it is sent immediately.
+   * If it `expires`, it is not ordered long after `withinMs`, and may be dropped without a refusal. That needs level 7.
    */
   propose(
     group: GroupId,
@@ -138,6 +139,7 @@ export interface Orderer {
     refused: (error: CarillonError) => void,
     withinMs?: number,
     pace?: Pace,
+    expires?: boolean,
   ): void;
   readonly multiGroup: MultiGroupOrderer;
   readonly session: SessionOrder;

@@ -129,12 +129,13 @@ export function randomMessage(random: Random, kind: Message["kind"] = random.pic
   const u53 = () => random.number(53);
   const ballot = u53();
   const yes = () => random.chance(0.5);
+  const proposed = () => ({ ...randomBatch(random), ...yes() && { deadline: Math.max(1, u53()) } });
   switch (kind) {
     case "propose":
       return {
         kind,
         group,
-        batches: many(random, 4, () => randomBatch(random)),
+        batches: many(random, 4, proposed),
         ...(yes() ? { after: u53() } : {}),
       };
     case "prepare":
@@ -215,7 +216,7 @@ export function randomMessage(random: Random, kind: Message["kind"] = random.pic
           : {}),
       };
     case "submit":
-      return { kind, group, after: u53(), batches: many(random, 4, () => randomBatch(random)) };
+      return { kind, group, after: u53(), batches: many(random, 4, proposed) };
     case "receipt":
       return { kind, group, origin: u53(), sequences: many(random, 4, u53) };
     case "reports":

@@ -36,7 +36,7 @@ function messageBytesMax(message: Message): number {
   const fixed = 128;
   switch (message.kind) {
     case "propose":
-      return message.batches.reduce((sum, batch) => sum + 24 + batch.bytes.byteLength, fixed);
+      return message.batches.reduce((sum, batch) => sum + 32 + batch.bytes.byteLength, fixed);
     case "accept":
       return fixed + entryBytes(message.entry);
     case "entries":

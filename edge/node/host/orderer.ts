@@ -146,10 +146,12 @@ export class HostOrderer implements Orderer {
     refused: (error: CarillonError) => void,
     withinMs = Infinity,
     pace?: Pace,
+    expires = false,
   ): void {
     const ticket = this.#admit(group, payload, refused);
     if (ticket === null) return;
-    this.#host!.submit({ kind: "propose", group, payload, ticket, dueAt: this.#now() + withinMs, pace });
+    const dueAt = this.#now() + withinMs;
+    this.#host!.submit({ kind: "propose", group, payload, ticket, dueAt, expires, pace });
   }
 
   readonly multiGroup: MultiGroupOrderer = {

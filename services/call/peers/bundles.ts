@@ -174,7 +174,8 @@ function runsOf(sent: readonly Waiting[]): CallRun[] {
 
 function isSame(a: CallHead, b: CallHead): boolean {
   return a.name === b.name && a.timeoutMs === b.timeoutMs && a.load === b.load && a.token === b.token &&
-    a.timed === b.timed && a.own === b.own && a.began === b.began && a.groups?.length === b.groups?.length &&
+    a.timed === b.timed && a.own === b.own && a.began === b.began && a.deadline === b.deadline &&
+    a.groups?.length === b.groups?.length &&
     (a.groups?.every((group, at) => group === b.groups![at]) ?? true);
 }
 

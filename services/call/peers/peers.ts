@@ -16,6 +16,7 @@ import { ForwardedBounds } from "../idempotency/first_attempt.ts";
 import { Resends, resendsOf } from "../idempotency/resends.ts";
 import { Bundles } from "./bundles.ts";
 import { type Kind, Packed, PeerCodec } from "./codec.ts";
+import { deadlineAt, endOfWrite, lateArrival } from "./deadline.ts";
 import { Broken, errorOfPeer, type Exchange, noReply, single, type Turn } from "./exchange.ts";
 import { Liveness, type Ping } from "./liveness.ts";
 import type { Handler, PeerCall, PeerStream } from "./operations.ts";
@@ -190,7 +191,8 @@ export class Peers {
       else timer?.onWrite(group);
     }
     const load = calling.isRenewal || trail?.isExempt ? "exempt" : waitMs ? "waiting" : "working";
-    const head: CallHead = {
+    const endsAt = effect === "read" ? Infinity : endOfWrite(this.#context, options, waitMs);
+    const first: CallHead = {
       name,
       groups,
       timeoutMs,
@@ -200,7 +202,9 @@ export class Peers {
       timed: timer && true,
       own: this.#own === this || undefined,
       began: this.#bounds.of(groups, options),
+      deadline: deadlineAt(this.#context, endsAt),
     };
+    let head = first;
     const request = this.#mayBundle(calling)
       ? this.#codec.pack(args).detach()
       : this.#codec.encode({ kind: "call", ...head, args } satisfies PeerRequest);
@@ -210,7 +214,7 @@ export class Peers {
     const given = effect === "read" ? undefined : resendsOf(options);
     const resends = given ?? (effect === "repeatable" ? new Resends(this.#clocks) : undefined);
     try {
-      const attempt: Attempt<Result> = (node, alternatives, turn) => {
+      const send: Attempt<Result> = (node, alternatives, turn) => {
         const resend = resends?.token;
         if (request instanceof Packed && resend === undefined) {
           return this.#bundles.add(node, {
@@ -233,9 +237,20 @@ export class Peers {
           turn,
           trail,
         };
-        const bytes = resend === undefined ? request as Uint8Array : this.#resent(head, request, resend);
+        const isSame = resend === undefined && head === first;
+        const bytes = isSame ? request as Uint8Array : this.#resent(head, request, resend);
         return single(this.#exchange(node, bytes, exchange)) as Promise<Result>;
       };
+      const attempt: Attempt<Result> = endsAt === Infinity
+        ? send
+        : (node, alternatives, turn) =>
+          send(node, alternatives, turn).catch((error: unknown) => {
+            // If time is left here, it was a clock that made the request late.
+            const arrivedAt = lateArrival(error);
+            if (arrivedAt === undefined || turn.isOver || this.#context.mono() > endsAt) throw error;
+            head = { ...head, deadline: deadlineAt(this.#context, endsAt, arrivedAt) };
+            return attempt(node, alternatives, turn);
+          });
       const result = await this.#atNearest<Result>(
         groups,
         calling,
@@ -307,9 +322,11 @@ export class Peers {
   }
 
   /** Reuses the encoded arguments, because the caller may have changed its own since. */
-  #resent(head: CallHead, first: Packed | Uint8Array, resend: string): Uint8Array {
+  #resent(head: CallHead, first: Packed | Uint8Array, resend: string | undefined): Uint8Array {
     const args = first instanceof Packed ? first : (this.#codec.decode(first) as { args: unknown }).args;
-    return this.#codec.encode({ kind: "call", ...head, resend, args } satisfies PeerRequest);
+    return this.#codec.encode(
+      { kind: "call", ...head, ...resend !== undefined && { resend }, args } satisfies PeerRequest,
+    );
   }
 
   /** A replica that lags still serves what no other node could. */

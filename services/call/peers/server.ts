@@ -15,6 +15,7 @@ import { withBegan } from "../idempotency/first_attempt.ts";
 import { givenResends, withResends } from "../idempotency/resends.ts";
 import { BundleReplies } from "./bundle_replies.ts";
 import type { Packed, PeerCodec } from "./codec.ts";
+import { acceptDeadline } from "./deadline.ts";
 import { callNamed, streamNamed } from "./operations.ts";
 import type { CallHead, CallRun, PeerError, PeerReply, PeerRequest, PeerTransport } from "./transport.ts";
 
@@ -140,13 +141,14 @@ export class PeerServer {
   }
 
   #run(
-    { name, groups, timeoutMs, own, resend, began }: CallHead,
+    { name, groups, timeoutMs, own, resend, began, deadline }: CallHead,
     args: unknown,
     signal: AbortSignal,
     timer?: PhaseTimer,
   ): unknown {
     this.#checkServes(groups ?? []);
     const options = withTimer(timeoutMs === undefined ? { signal } : { signal, timeoutMs }, timer);
+    if (deadline !== undefined) acceptDeadline(this.#context, options, deadline);
     if (resend !== undefined) withResends(options, givenResends(resend));
     else if (began !== undefined) withBegan(options, began);
     return this.#counted(callNamed(name) ?? unknown(name)).run(

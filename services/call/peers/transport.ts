@@ -1,6 +1,6 @@
 /** How the services of a node reach those of other nodes, and the messages that they exchange. */
 import type { ErrorCode, ErrorDetails } from "../../../core/errors.ts";
-import type { GroupId, NodeId } from "../../../core/ids.ts";
+import type { GroupId, NodeId, Stamp } from "../../../core/ids.ts";
 import type { Version } from "../../api.ts";
 import type { PhaseTimes } from "../../phases.ts";
 import type { Holder } from "./trail.ts";
@@ -61,6 +61,8 @@ export interface CallHead {
   readonly resend?: string;
   /** See `beganOf`. */
   readonly began?: number | undefined;
+  /** Only of an application's write; see deadline.ts. */
+  readonly deadline?: Stamp | undefined;
 }
 
 /** Consecutive calls of a bundle that differ only in their arguments. */

@@ -1,0 +1,141 @@
+/** A write that has timed out cannot replace what its caller writes later. */
+import { expect, test } from "bun:test";
+import { parseTopology } from "../../../core/topology.ts";
+import { withMeta } from "../../../edge/cluster/document/document.ts";
+import { Cluster } from "../../harness/cluster.ts";
+import { failure } from "../../harness/failure.ts";
+import { reaching } from "../../harness/marks.ts";
+
+const replicas = ["n1", "n2", "n3"];
+
+/** n4 has no replica. */
+async function started(): Promise<Cluster> {
+  const cluster = await Cluster.start(withMeta(parseTopology({
+    nodes: [...replicas, "n4"].map((name) => ({ name })),
+    groups: [
+      { name: "main", acceptors: replicas, learners: replicas, keys: [{ from: "", to: "x" }] },
+      { name: "other", acceptors: replicas, learners: replicas, keys: [{ from: "x", to: null }] },
+    ],
+  })));
+  await cluster.settled();
+  return cluster;
+}
+
+async function text(cluster: Cluster, key: string): Promise<string | undefined> {
+  return (await cluster.node("n3").kv.get(key))?.text();
+}
+
+for (const [role, name] of [["coordinator", "n1"], ["follower", "n2"]] as const) {
+  test(`writes that time out at an isolated ${role} are not applied when it reconnects`, async () => {
+    await using cluster = await started();
+    const [node, other] = [cluster.node(name), cluster.node("n3")];
+    await node.kv.put("kept", "1");
+    await node.log("audit").create();
+    await node.log("audit").append("first");
+    await node.txn().put("order", "new").put("x", "new").commit();
+    const heal = cluster.partition([name]);
+    const options = { timeoutMs: 2_000 };
+    const errors = await Promise.all([
+      node.kv.put("order", "pending", options),
+      node.kv.delete("kept", options),
+      node.kv.increment("count", 1, { ...options, idempotencyKey: "once" }),
+      node.txn().put("order", "pending").put("kept", "2").commit(options),
+      node.txn().put("order", "pending").put("x", "pending").commit(options),
+      node.log("audit").append("late", options),
+      node.multicast(["main"], "late", options),
+    ].map(failure));
+    expect(errors.map(({ outcome }) => outcome)).toEqual(errors.map(() => "unknown"));
+    await cluster.sleep(1_000);
+    await other.kv.put("order", "paid");
+    const { position: after } = await other.multicast(["main"], "before");
+    await cluster.sleep(3_000);
+    heal();
+    await cluster.ready();
+    await cluster.sleep(6_000);
+
+    expect(await Promise.all(["order", "kept", "x", "count"].map((key) => text(cluster, key))))
+      .toEqual(["paid", "1", "new", undefined]);
+    expect((await other.log("audit").append("next")).first).toBe(1);
+    const retry = await node.kv.increment("count", 1, { idempotencyKey: "once" });
+    expect([retry.value, retry.replayed]).toEqual([1, undefined]);
+    await node.multicast(["main"], "next");
+    for await (const message of other.deliveries(["main"], { after })) {
+      if (message.kind !== "message") continue;
+      expect(message.text()).toBe("next");
+      break;
+    }
+  });
+}
+
+test("a wall clock that is ahead does not lengthen the deadline", async () => {
+  await using cluster = await started();
+  cluster.machine("n2").clock.step(3_600_000);
+  await cluster.sleep(1_000);
+  await cluster.node("n2").kv.put("order", "new");
+  // Unlike a partition, this loses nothing.
+  cluster.slow(["n2"], "n1", 3_000);
+  await failure(cluster.node("n2").kv.put("order", "pending", { timeoutMs: 100 }));
+  cluster.slow(["n2"], "n1", -3_000);
+  await cluster.node("n3").kv.put("order", "paid");
+  await cluster.sleep(6_000);
+  expect(await text(cluster, "order")).toBe("paid");
+});
+
+test("a forwarded write that arrives after its timeout is refused", async () => {
+  await using cluster = await started();
+  await cluster.node("n4").kv.put("order", "new");
+  const ended = Promise.withResolvers<void>();
+  cluster.interceptPeerCalls("n4", (send) =>
+    async function* (node, request, signal, ...rest) {
+      if (!new TextDecoder().decode(request).includes("pending")) {
+        return yield* send(node, request, signal, ...rest);
+      }
+      await cluster.sleep(4_000);
+      // The cancellation is lost.
+      await Array.fromAsync(send(node, request, new AbortController().signal, ...rest));
+      ended.resolve();
+    });
+  expect((await failure(cluster.node("n4").kv.put("order", "pending", { timeoutMs: 1_000 }))).outcome)
+    .toBe("unknown");
+  await cluster.node("n4").kv.put("order", "paid");
+  await ended.promise;
+  expect(await text(cluster, "order")).toBe("paid");
+});
+
+test("the time that a forwarded write was on its way counts towards its deadline", async () => {
+  await using cluster = await started();
+  await cluster.node("n4").kv.put("order", "new");
+  const arrived = Promise.withResolvers<() => void>();
+  cluster.interceptPeerCalls("n4", (send) =>
+    async function* (node, request, signal, ...rest) {
+      if (!new TextDecoder().decode(request).includes("pending")) {
+        return yield* send(node, request, signal, ...rest);
+      }
+      await cluster.sleep(19_000);
+      // n2 can neither propose the write, nor learn of the cancellation.
+      const heal = cluster.cut(["n2"], ["n1", "n3"]);
+      arrived.resolve(heal);
+      yield* send(2, request, new AbortController().signal, ...rest);
+    });
+  await failure(cluster.node("n4").kv.put("order", "pending", { timeoutMs: 20_000 }));
+  await cluster.node("n3").kv.put("order", "paid");
+  (await arrived.promise)();
+  await cluster.sleep(6_000);
+  expect(await text(cluster, "order")).toBe("paid");
+});
+
+test(
+  "a forwarded write that only a leap of the timestamps has made late is sent again",
+  reaching(["deadline: a forwarded write arrives late"], async () => {
+    await using cluster = await started();
+    for (const [key, options] of [["a", {}], ["b", { signal: new AbortController().signal }]] as const) {
+      const end = cluster.interceptPeerCalls("n4", (send) => (node, ...rest) => {
+        const { multiGroup } = cluster.at(node).context.orderer;
+        multiGroup.observe(multiGroup.clock().stamp + 3_600_000_000);
+        end();
+        return send(node, ...rest);
+      });
+      expect((await cluster.node("n4").kv.increment(key, 1, options)).value).toBe(1);
+    }
+  }),
+);
