@@ -67,8 +67,8 @@ export class Outages {
   }
 
   /**
-   * Holds a write back while the group lacks a quorum, because a write that has been proposed may always be
-   * applied later. `start` is called when the quorum returns. Returns false if the write can be proposed now.
+   * Holds a write back while the group lacks a quorum, because a write that has been proposed has an unknown
+   * outcome. `start` is called when the quorum returns. Returns false if the write can be proposed now.
    * Throws `no-quorum`.
    */
   holds(group: GroupId, request: number, what: () => string, start: (request: number) => void): boolean {

@@ -55,7 +55,7 @@ for (const [role, name] of [["coordinator", "n1"], ["follower", "n2"]] as const)
 
     expect(await Promise.all(["order", "kept", "x", "count"].map((key) => text(cluster, key))))
       .toEqual(["paid", "1", "new", undefined]);
-    expect((await other.log("audit").append("next")).first).toBe(1);
+    expect(await other.log("audit").append("next")).toMatchObject({ first: 1 });
     const retry = await node.kv.increment("count", 1, { idempotencyKey: "once" });
     expect([retry.value, retry.replayed]).toEqual([1, undefined]);
     await node.multicast(["main"], "next");
