@@ -278,17 +278,11 @@ export class Proposer {
 
   /** A receipt names these batches as decided. */
   ordered(of: Origin, sequences: readonly number[]): void {
-    for (const sequence of sequences) {
-      const batch = this.pending(of, sequence);
-      if (batch !== null && this.#pending.delete(sequence)) this.#count(batch, -1);
-    }
+    for (const sequence of sequences) this.#remove(of, sequence);
   }
 
   learned(entry: Entry): void {
-    for (const batch of entry.batches) {
-      if (batch.origin !== this.#origin) continue;
-      if (this.#pending.delete(batch.sequence)) this.#count(batch, -1);
-    }
+    for (const { origin, sequence } of entry.batches) this.#remove(origin, sequence);
     if (this.#pending.size === 0) this.#resendAt = Infinity;
   }
 
@@ -299,6 +293,12 @@ export class Proposer {
       this.#pending.delete(sequence);
       this.#count(batch, -1);
     }
+  }
+
+  /** Subtracts the size of the original, since the decided batch may be a void one. */
+  #remove(of: Origin, sequence: number): void {
+    const batch = this.pending(of, sequence);
+    if (batch !== null && this.#pending.delete(sequence)) this.#count(batch, -1);
   }
 
   #count({ bytes, count }: Batch, sign: 1 | -1): void {

@@ -45,12 +45,13 @@ const everywhere = (...texts: string[]): string[][] => [texts, texts, texts];
 for (const [shape, merge] of [["star", "ts"], ["star", "rr"], ["ring", "ts"]] as const) {
   test(`${shape}, ${merge}: expired commands are not resent, and the others of their tick are`, () => {
     const env = started(shape, merge);
-    env.input(2, command(env, "short", 100), command(env, "long", 60_000), command(env, "own", 100, false));
+    const short = [command(env, "a", 100), command(env, "b", 100)];
+    env.input(2, ...short, command(env, "long", 60_000), command(env, "own", 100, false));
     stalled(env);
     env.tick(2_000);
     // The void batch closes the gap in the sequence.
     expect(delivered(env)).toEqual(everywhere("", "long", "own"));
-    expect(env.view(2, 1)?.pendingCommands).toBe(0);
+    expect(env.view(2, 1)).toMatchObject({ pendingCommands: 0, pendingBytes: 0 });
   });
 
   test(`${shape}, ${merge}: a proposal that arrives after its deadline is dropped`, () => {

@@ -211,7 +211,8 @@ test("a bundle and its reply keep their bytes", async () => {
   await settled();
   const get = (key: string) => bare.kv.get(key, { consistency: "local" });
   await Promise.all([bare.kv.put("a", "v", { timeoutMs: 500 }), get("b"), get("c")]);
-  const head = (timeout: string) => `"head":{"name":"method","groups":[0,1],${timeout}"load":"working"}`;
+  const head = (timeout: string, deadline = "") =>
+    `"head":{"name":"method","groups":[0,1],${timeout}"load":"working"${deadline}}`;
   const args = (method: string, args: string) => `{"subject":"kv","method":"${method}","args":[0,${args}]}`;
   const put = args("put", `"a",{"type":"text/plain;charset=utf-8","bytes":[1,1]},{}`);
   const gets = ["b", "c"].map((key) => args("get", `"${key}",{"consistency":"local"}`));
@@ -222,7 +223,7 @@ test("a bundle and its reply keep their bytes", async () => {
   const position = `"000000000003e8000100"`;
   expect([...peers.sent, ...peers.replies].map(shown)).toEqual([
     message(
-      `{"kind":"calls","runs":[0,{${head(`"timeoutMs":500,`)},"args":[0,${put}]},{${
+      `{"kind":"calls","runs":[0,{${head(`"timeoutMs":500,`, `,"deadline":1000000`)},"args":[0,${put}]},{${
         head("")
       },"args":[0,${gets}]}]}`,
       "v",
