@@ -113,14 +113,7 @@ export class Checkpoints {
     this.#limits = { ...defaultCheckpointLimits, ...options.limits };
     this.#scrubAt = clock.now().mono + this.#limits.scrubEveryMs;
     const removals = new FailedRemovals(node.disk ?? memoryFiles(), options.log);
-    const files = node.disk === null ? removals.files : reservedFiles(removals.files, {
-      isDiskFull: () => node.isDiskFull(),
-      makeRoom: async () => {
-        if (await node.makeRoom()) return true;
-        this.#fullDiskRecovery.onNoRoom();
-        return false;
-      },
-    });
+    const files = node.disk === null ? removals.files : reservedFiles(removals.files, node);
     // Files fetched from peers have a rate limit of their own.
     const ownFiles = node.disk === null ? files : staggeredFiles(files, {
       clock,
@@ -209,6 +202,7 @@ export class Checkpoints {
       store: this.#store,
       data: this.#data,
       exchange: this.#exchange,
+      quarantine: this.#quarantine,
       tracked: this.#tracked,
       take: (tracked) => this.#restorer.take(tracked),
     });
@@ -259,7 +253,6 @@ export class Checkpoints {
       ),
     );
     await this.#erasure.close();
-    await this.#fullDiskRecovery.close();
     await this.#round;
   }
 

@@ -130,6 +130,10 @@ export class Exchange {
     for (const node of sources) this.#distrusted.add(fileOf(node, replica, position));
   }
 
+  isDistrusted(replica: string, { position, sources }: Found): boolean {
+    return sources.every((node) => this.#distrusted.has(fileOf(node, replica, position)));
+  }
+
   /**
    * Fetches the whole file without verifying it. Returns null on a transient failure. The bytes received are kept
    * for the next attempt, even across a restart.

@@ -6,6 +6,7 @@
 import type { Millis } from "../../../core/ids.ts";
 import { comparePositions } from "../../../core/position.ts";
 import type { DataStore } from "../data/store.ts";
+import type { Quarantine } from "../integrity/quarantine.ts";
 import type { Clock } from "../../runtime.ts";
 import { describeSystemError } from "../../runtime/system_errors.ts";
 import type { Head } from "./blocks.ts";
@@ -14,12 +15,10 @@ import type { Exchange } from "./exchange.ts";
 import type { TrackedReplica } from "./tracked.ts";
 import type { CheckpointLimits } from "./limits.ts";
 import type { Found } from "./puller.ts";
-import type { CheckpointStore, Stored } from "./store.ts";
+import { type CheckpointStore, resumeOf } from "./store.ts";
 
-/** Peers are asked for the sizes of this many missing data files. The others count as full. */
-const measuredFilesMax = 16;
-
-type Candidate = Pick<Stored, "position" | "files" | "bytes">;
+/** Peers are asked for the sizes of this many data files at a time. */
+const measuredAtOnce = 16;
 
 export interface FullDiskRecoveryOptions {
   readonly node: Checkpointing;
@@ -28,6 +27,7 @@ export interface FullDiskRecoveryOptions {
   readonly store: CheckpointStore;
   readonly data: DataStore;
   readonly exchange: Exchange;
+  readonly quarantine: Quarantine;
   readonly tracked: readonly TrackedReplica[];
   /** Makes the replica install the newest checkpoint of its peers. */
   readonly take: (tracked: TrackedReplica) => void;
@@ -38,10 +38,7 @@ export class FullDiskRecovery {
   readonly #options: FullDiskRecoveryOptions;
   /** The replicas for which a peer has offered a smaller checkpoint. */
   readonly #offered = new WeakSet<TrackedReplica>();
-  /** The sizes of the data files that the last offer for a replica would add, as far as they are known. */
-  readonly #sizes = new WeakMap<TrackedReplica, ReadonlyMap<string, number>>();
   #askAt: Millis = 0;
-  #discarding: Promise<unknown> | null = null;
 
   constructor(options: FullDiskRecoveryOptions) {
     this.#options = options;
@@ -72,47 +69,40 @@ export class FullDiskRecovery {
   }
 
   /**
-   * Called when even the reserve had no space for a file. If a smaller checkpoint is being installed, the state
-   * that it replaces is deleted as a last resort. The peers form a quorum without this node.
-   */
-  onNoRoom(): void {
-    const { store, data, tracked: all } = this.#options;
-    const taking = all.filter((tracked) => tracked.busy && this.#isLeftBehind(tracked));
-    if (taking.length === 0) return;
-    this.#discarding ??= Promise.all(taking.map(async (tracked) => {
-      const [coming, ...own] = store.of(tracked.replica.name);
-      const lacksFiles = coming?.files.some((id) => data.sizeOf(id) === 0);
-      if (lacksFiles && this.#isSmaller(tracked, coming!)) await this.#discard(tracked, own);
-    })).finally(() => this.#discarding = null);
-  }
-
-  /**
-   * Like `onNoRoom`, if not even the checkpoint's own file fits. Returns null if it has deleted nothing. Otherwise the
+   * The only way in which a replica's state is deleted before its replacement is durable. Call it when the installation of
+   * `found` has just failed for lack of space, even with the reserve. Returns null if it has deleted nothing. Otherwise the
    * data files that the checkpoint needs are kept until the returned function is called.
    */
   async makeRoomFor(
     tracked: TrackedReplica,
     found: Found,
-    isInstallable: (head: Head) => boolean,
+    isOver: () => boolean,
   ): Promise<(() => void) | null> {
-    const { store, data, exchange } = this.#options;
-    const head = this.#isLeftBehind(tracked) ? await exchange.headOf(found) : null;
-    if (head === null || !await this.#measure(tracked, head.files)) return null;
-    await this.#discarding;
-    const isSmaller = this.#isSmaller(tracked, { ...head, bytes: found.bytes });
-    if (!isSmaller || !this.#isLeftBehind(tracked) || !isInstallable(head)) return null;
+    const { data, exchange } = this.#options;
+    if (!this.#isLeftBehind(tracked) || exchange.isDistrusted(tracked.replica.name, found)) return null;
+    // This also makes the peer pin the data files.
+    const head = await exchange.headOf(found);
+    if (head === null || !await this.#isSmaller(tracked, head, found.bytes)) return null;
+    // Nothing is awaited between these checks and the deletion.
+    if (isOver() || !this.#isLeftBehind(tracked) || !this.#isSuperseded(tracked, head, found)) return null;
     const release = data.hold(head.files);
-    await this.#discard(tracked, store.of(tracked.replica.name));
+    await this.#discard(tracked);
     return release;
   }
 
-  async close(): Promise<void> {
-    await this.#discarding;
+  /** Whether the checkpoint has all that the replica has. A diverged state may be the last copy of some writes. */
+  #isSuperseded({ replica, isInvalid }: TrackedReplica, head: Head, { sources }: Found): boolean {
+    const { node, quarantine } = this.#options;
+    const hasDiverged = isInvalid || quarantine.of(replica) !== null || head.groups.some(node.contradicts) ||
+      node.view().groups.some(({ group, isDiverged, divergent }) =>
+        replica.groups.includes(group) && (isDiverged || sources.some((peer) => divergent.includes(peer)))
+      );
+    return !hasDiverged && resumeOf(head.groups, replica.home) !== undefined &&
+      comparePositions(head.position, replica.reached) > 0;
   }
 
-  /** Deletes the replica's state and these checkpoints. */
-  async #discard(tracked: TrackedReplica, own: readonly Stored[]): Promise<void> {
-    const { store, data, tracked: all, log } = this.#options;
+  async #discard(tracked: TrackedReplica): Promise<void> {
+    const { store, data, log } = this.#options;
     const { replica } = tracked;
     log(
       `Replica "${replica.name}" is deleting its old state to make space for a smaller checkpoint of another node`,
@@ -120,12 +110,8 @@ export class FullDiskRecovery {
     Object.assign(tracked, { head: null, before: null });
     replica.lose();
     replica.files.abandon();
-    for (const stored of own) await store.tryToForget(stored);
-    const others = (): string[] =>
-      all.flatMap((one) =>
-        one === tracked ? [] : one.replica.files.full.flatMap(({ stored }) => stored?.id ?? [])
-      );
-    await data.sweep(() => new Set([...store.files, ...others()]))
+    for (const stored of store.of(replica.name)) await store.tryToForget(stored);
+    await data.sweep(() => new Set([...store.files, ...this.#filesOfOthers(tracked)]))
       .catch((error) => log(`Cannot remove the old state of a replica: ${describeSystemError(error)}`));
   }
 
@@ -133,40 +119,43 @@ export class FullDiskRecovery {
     const { data, exchange } = this.#options;
     const offer = await exchange.peek(tracked.replica.name, tracked.members);
     if (offer === null || comparePositions(offer.position, tracked.replica.reached) <= 0) return;
-    await this.#measure(tracked, offer.files);
     const addsNoFile = offer.files.every((id) => data.sizeOf(id) > 0);
-    if (addsNoFile || this.#isSmaller(tracked, offer)) this.#offered.add(tracked);
-  }
-
-  /** Asks for the sizes of missing files, which compaction may have left short. Returns false if no peer offers one of them. */
-  async #measure(tracked: TrackedReplica, files: readonly string[]): Promise<boolean> {
-    const { data, exchange } = this.#options;
-    const missing = [...new Set(files)].filter((id) => data.sizeOf(id) === 0).slice(0, measuredFilesMax);
-    const sizes = await exchange.sizesOf(missing, tracked.members);
-    this.#sizes.set(tracked, sizes);
-    return sizes.size === missing.length;
+    if (addsNoFile || await this.#isSmaller(tracked, offer, offer.bytes)) this.#offered.add(tracked);
   }
 
   #isLeftBehind({ replica, members }: TrackedReplica): boolean {
     return members.length > 1 && replica.groups.some((group) => this.#options.node.isLeftBehind(group));
   }
 
-  /** Whether the checkpoint is ahead of the replica, and frees more space than it adds. */
-  #isSmaller(tracked: TrackedReplica, candidate: Candidate): boolean {
-    const { position, files, bytes } = candidate;
-    const { replica } = tracked;
-    if (comparePositions(position, replica.reached) <= 0) return false;
-    const { data, store } = this.#options;
-    const added = files.filter((id) => data.sizeOf(id) === 0)
-      .reduce((sum, id) => sum + (this.#sizes.get(tracked)?.get(id) ?? replica.files.fileBytes), bytes);
-    const own = store.of(replica.name).filter((stored) => stored !== candidate);
-    // The files of an installation that has failed take space too.
-    const held = new Set([
-      ...replica.files.full.flatMap(({ stored }) => stored?.id ?? []),
-      ...own.flatMap((stored) => stored.files),
-    ]);
-    for (const id of files) held.delete(id);
-    const checkpointBytes = Math.max(0, ...own.map((stored) => stored.bytes));
-    return added < [...held].reduce((sum, id) => sum + data.sizeOf(id), checkpointBytes);
+  /** Whether the peers offer every data file that is missing here, and the checkpoint fits in the space that it frees. */
+  async #isSmaller(tracked: TrackedReplica, { files }: Head, bytes: number): Promise<boolean> {
+    const { data, exchange } = this.#options;
+    const missing = [...new Set(files)].filter((id) => data.sizeOf(id) === 0);
+    let spareBytes = this.#freedBytes(tracked, files) - bytes;
+    for (let at = 0; at < missing.length && spareBytes > 0; at += measuredAtOnce) {
+      const some = missing.slice(at, at + measuredAtOnce);
+      const sizes = await exchange.sizesOf(some, tracked.members);
+      for (const id of some) spareBytes -= sizes.get(id) ?? Infinity;
+    }
+    return spareBytes > 0;
   }
+
+  /** What `#discard` frees at least, if the files `kept` stay. */
+  #freedBytes(tracked: TrackedReplica, kept: readonly string[]): number {
+    const { data, store } = this.#options;
+    const own = store.of(tracked.replica.name);
+    // The files of an installation that has failed take space too.
+    const freed = new Set([...filesOf(tracked), ...own.flatMap(({ files }) => files)]);
+    for (const id of [...kept, ...this.#filesOfOthers(tracked)]) freed.delete(id);
+    const checkpointBytes = Math.max(0, ...own.map(({ bytes }) => bytes));
+    return [...freed].reduce((sum, id) => sum + data.sizeOf(id), checkpointBytes);
+  }
+
+  #filesOfOthers(tracked: TrackedReplica): string[] {
+    return this.#options.tracked.filter((one) => one !== tracked).flatMap(filesOf);
+  }
+}
+
+function filesOf({ replica }: TrackedReplica): string[] {
+  return replica.files.full.flatMap(({ stored }) => stored?.id ?? []);
 }

@@ -216,19 +216,11 @@ export class Restorer {
   }
 
   async #installMakingRoom(tracked: TrackedReplica, found: Found): Promise<boolean> {
-    const { makeRoomFor, quarantine } = this.#options;
     try {
       return await this.#install(tracked, found, false);
     } catch (error) {
       if (!isDiskFull(error)) throw error;
-      // A state that has diverged may be the last copy of some writes, and must be set aside instead.
-      const release = await makeRoomFor(
-        tracked,
-        found,
-        (head) =>
-          !this.#isOver(tracked) && quarantine.of(tracked.replica) === null && !tracked.isInvalid &&
-          resumeOf(head.groups, tracked.replica.home) !== undefined && !this.#noteContradictions(head),
-      );
+      const release = await this.#options.makeRoomFor(tracked, found, () => this.#isOver(tracked));
       if (release === null) throw error;
       return await this.#install(tracked, found, false).finally(release);
     }
@@ -275,7 +267,7 @@ export class Restorer {
       Object.assign(tracked, { head: null, before: null });
       for (const own of store.of(replica.name)) await store.forget(own);
     }
-    const stored = await store.adopt(part, head);
+    const stored = await store.adopt(part, head, tracked.head?.position);
     MARK: mark?.("checkpoint transfer: adopted", true, replica.home);
     tracked.isInstalling = true;
     try {
@@ -306,8 +298,8 @@ export class Restorer {
 
   /**
    * Returns false if the replica cannot resume from this checkpoint. A damaged checkpoint is deleted. One that only
-   * lacks a data file is kept, because a peer or an operator may still have that file; on a standalone node, this
-   * case throws. The function that `watch` returns can end the restore after any step.
+   * lacks a data file is kept, because a peer or an operator may still have that file. That case throws on a standalone node, and
+   * if a peer's file does not fit. The function that `watch` returns can end the restore after any step.
    */
   async #restore(
     tracked: TrackedReplica,
@@ -392,8 +384,8 @@ export class Restorer {
       replaced.abandon();
     } catch (error) {
       if (this.#isOver(tracked)) return false;
-      if (lacksFile && tracked.members.length === 1) throw error;
       if (isDiskFull(error)) node.onCopyTooLarge?.();
+      if (lacksFile && (tracked.members.length === 1 || !own && isDiskFull(error))) throw error;
       if (lacksFile) this.#options.log(describeSystemError(error));
       else await store.dropDamaged(stored, error);
       return false;

@@ -185,10 +185,14 @@ export class CheckpointStore {
       : await PartialFile.resume(this.#files, name, whole);
   }
 
-  /** Registers a complete file as a checkpoint. Deletes all but the two newest, and any partly fetched files. */
+  /**
+   * Registers a complete file as a checkpoint. Deletes all but the two newest, and any partly fetched files. The newest at
+   * the position `spared` stays as the second, so that failed installations cannot displace the last usable checkpoint.
+   */
   async adopt(
     part: { readonly name: string; readonly bytes: number },
     { replica, position, files, groups, isOld }: Omit<Head, "cluster">,
+    spared?: Position,
   ): Promise<Stored> {
     const file = fileName(replica, position);
     // Never overwrite the newest file: two are kept so that damage to one loses nothing.
@@ -202,7 +206,11 @@ export class CheckpointStore {
     this.#fetched = this.#fetched.filter(({ name }) => name !== part.name);
     const stored = { replica, position, file, bytes: part.bytes, files, groups: idsOf(groups), isOld };
     this.#all = [...this.#all, stored];
-    for (const old of this.of(replica).slice(keptMax)) await this.forget(old);
+    const all = this.of(replica);
+    const usable = spared &&
+      all.find((one) => one !== stored && comparePositions(one.position, spared) === 0);
+    const kept = usable ? [stored, usable] : all.slice(0, keptMax);
+    for (const old of all) if (!kept.includes(old)) await this.forget(old);
     await this.#dropFetched(replica);
     return stored;
   }
