@@ -138,7 +138,7 @@ export type Input =
    */
   | { readonly kind: "resume"; readonly from: readonly Resume[] }
   /**
-   * A peer is receiving a checkpoint and will fetch the entries after it, so nothing after these
+   * A peer or this node is loading a checkpoint and will read the entries after it, so nothing after these
    * instances is trimmed. An empty list releases the hold.
    */
   | {

@@ -22,7 +22,7 @@ export class Trimmer {
   isDamaged = false;
   /**
    * Nodes that are loading a checkpoint, by holder id, with the instance after which each will
-   * resume. During a large start, this node is one of them.
+   * resume. This node may be one of them.
    */
   readonly #holds = new Map<number, { readonly peer: NodeId; readonly instance: Instance }>();
   /** The instances up to which nothing is to be retained, ascending. */
@@ -63,8 +63,9 @@ export class Trimmer {
     this.trimAgreed();
   }
 
+  /** Whether a peer is about to fetch entries. */
   get isHeld(): boolean {
-    return this.#holds.size > 0;
+    return [...this.#holds.values()].some(({ peer }) => peer !== this.#group.context.self);
   }
 
   /** `instance` is null once this holder has what it needs. */

@@ -4,29 +4,24 @@
  *
  * Asking the peers before loading would delay every start in which one of them is down.
  */
-import type { GroupId, NodeId } from "../../../core/ids.ts";
+import type { GroupId } from "../../../core/ids.ts";
 import { comparePositions } from "../../../core/position.ts";
 import type { ReplicaRestore } from "../../../services/machines/checkpoint.ts";
-import type { Clock } from "../../runtime.ts";
 import type { DataStore } from "../data/store.ts";
 import type { Head } from "./blocks.ts";
 import type { Checkpointing } from "./checkpointing.ts";
 import type { Exchange } from "./exchange.ts";
-import { holdMs } from "./provider.ts";
+import type { OwnHolds } from "./own_holds.ts";
 import type { TrackedReplica } from "./tracked.ts";
 
 interface LargeStartOptions {
   readonly node: Checkpointing;
-  readonly self: NodeId;
-  readonly clock: Clock;
+  readonly holds: OwnHolds;
   readonly limits: { readonly largeItems: number };
   readonly data: DataStore;
   readonly exchange: Exchange;
   readonly tracked: readonly TrackedReplica[];
 }
-
-/** Those of peers count from 1. */
-const holder = 0;
 
 export class LargeStart {
   /** The groups whose next entries no peer has. */
@@ -34,7 +29,6 @@ export class LargeStart {
   readonly #options: LargeStartOptions;
   #items = 0;
   #isHolding = false;
-  #cancel: () => void = () => {};
 
   constructor(options: LargeStartOptions) {
     this.#options = options;
@@ -55,30 +49,11 @@ export class LargeStart {
     };
   }
 
-  /** The replicas are about to read their logs. */
-  end(): void {
-    const { clock, node } = this.#options;
-    if (!this.#isHolding) return;
-    this.#cancel = clock.wakeAt(
-      clock.now().mono + holdMs,
-      () => node.submit({ kind: "hold", holder, groups: [] }),
-    );
-  }
-
-  close(): void {
-    this.#isHolding = false;
-    this.#cancel();
-  }
-
   #hold(): void {
-    const { node, self, tracked } = this.#options;
-    const groups = tracked.filter(({ members }) => members.length > 1).map(({ replica }) => ({
-      group: replica.home,
-      instance: 0,
-    }));
-    if (this.#isHolding || groups.length === 0) return;
+    const { holds, tracked } = this.#options;
+    if (this.#isHolding) return;
     this.#isHolding = true;
-    node.submit({ kind: "hold", holder, peer: self, groups });
+    for (const { replica, members } of tracked) if (members.length > 1) holds.begin(replica.home);
   }
 
   /** The node serves nothing before its start ends, so that must not wait for a long transfer, or for a rollback. */

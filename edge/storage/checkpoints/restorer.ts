@@ -21,6 +21,7 @@ import type { FullDiskRecovery } from "./full_disk_recovery.ts";
 import { leastEnds, safeEnds, type TrackedReplica } from "./tracked.ts";
 import { LargeStart } from "./large_start.ts";
 import type { CheckpointLimits } from "./limits.ts";
+import { OwnHolds } from "./own_holds.ts";
 import type { Found } from "./puller.ts";
 import { type CheckpointStore, resumeOf, type Stored } from "./store.ts";
 import { batchEnd, tablesMax } from "./table_batches.ts";
@@ -59,13 +60,15 @@ export class Restorer {
   /** The invalidation for which each replica was last set aside, so that retries make no further copies. */
   readonly #setAsideAt = new WeakMap<TrackedReplica, number>();
   readonly #unwritable = new WeakSet<ReplicaRestore>();
+  readonly #holds: OwnHolds;
   readonly largeStart: LargeStart;
   #started = false;
   #closed = false;
 
   constructor(options: RestorerOptions) {
     this.#options = options;
-    this.largeStart = new LargeStart(options);
+    this.#holds = new OwnHolds(options);
+    this.largeStart = new LargeStart({ ...options, holds: this.#holds });
   }
 
   /** Restores every replica from its newest readable checkpoint, before the replicas are started. */
@@ -97,7 +100,7 @@ export class Restorer {
     this.#resume();
     node.submit({ kind: "checkpointed", groups: safeEnds(all) });
     this.#started = true;
-    this.largeStart.end();
+    for (const { replica } of all) this.#holds.end(replica.home);
   }
 
   /** Restores the replica from its own checkpoint, unless it turns out meanwhile that it needs a peer's anyway. */
@@ -120,7 +123,7 @@ export class Restorer {
   /** Resolves when no installation is in progress. */
   async close(): Promise<void> {
     this.#closed = true;
-    this.largeStart.close();
+    this.#holds.close();
     for (const end of this.#waits) end();
     await Promise.allSettled(this.#taking);
   }
@@ -163,7 +166,7 @@ export class Restorer {
     tracked.busy = true;
     const { clock, limits, log, node } = this.#options;
     const { replica, members } = tracked;
-    const taking = this.#tryToTake(tracked);
+    const taking = this.#tryToTake(tracked).finally(() => this.#holds.end(replica.home));
     this.#taking.add(taking);
     void taking.finally(() => this.#taking.delete(taking)).catch((error) => {
       if (isDiskFull(error)) node.onCopyTooLarge?.();
@@ -251,6 +254,8 @@ export class Restorer {
     const { store, exchange, log } = this.#options;
     const { replica } = tracked;
     MARK: mark?.("checkpoint transfer: a peer has made an offer", true, replica.home);
+    const offered = await exchange.headOf(found).catch(() => null);
+    if (offered !== null) this.#holds.begin(replica.home, offered);
     const part = await exchange.download(replica.name, found);
     if (part === null || this.#isOver(tracked)) return false;
     MARK: mark?.("checkpoint transfer: downloaded", true, replica.home);
@@ -321,6 +326,7 @@ export class Restorer {
         }
         if (comparePositions(head.position, replica.reached) < 0) return;
         read.head = head;
+        if (this.#started) this.#holds.begin(replica.home, head);
         const places = head.groups.map(({ group, snapshotMetadata }) => ({
           group,
           instance: snapshotMetadata.instance,

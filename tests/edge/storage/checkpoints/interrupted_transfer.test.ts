@@ -3,7 +3,9 @@ import { expect, spyOn, test } from "bun:test";
 import { defaultLimits } from "../../../../core/limits.ts";
 import { parseTopology } from "../../../../core/topology.ts";
 import { fullDisk } from "../../../../edge/runtime/system_errors.ts";
+import { holdMs } from "../../../../edge/storage/checkpoints/provider.ts";
 import { Exchange } from "../../../../edge/storage/checkpoints/exchange.ts";
+import { DataDirectory } from "../../../../edge/storage/data/directory.ts";
 import { defaultServiceLimits } from "../../../../services/limits.ts";
 import { Cluster } from "../../../harness/cluster.ts";
 import { reaching } from "../../../harness/marks.ts";
@@ -73,4 +75,74 @@ test("checkpoints that do not fit leave the node its own", async () => {
   await cluster.open(3);
   await until("n3 has tried three times", () => download.mock.calls.length > 3);
   expect(await checkpointFiles(cluster.directory(3))).toEqual([expect.any(String), own!]);
+});
+
+/** n3 follows the log, but its replica needs a checkpoint. The first call of this step waits for `resume`. */
+async function stallTransfer(cluster: Cluster, step: "download" | "table") {
+  await cluster.settled();
+  await outrun(cluster);
+  const { promise, resolve: resume } = Promise.withResolvers<void>();
+  const steps = (step === "download" ? Exchange : DataDirectory).prototype as unknown as Record<
+    typeof step,
+    (...args: unknown[]) => Promise<unknown>
+  >;
+  const original = steps[step];
+  const spy = spyOn(steps, step).mockImplementation(async function (this: unknown, ...args) {
+    const result = await original.apply(this, args);
+    return await promise.then(() => result);
+  });
+  cluster.at(3).replicas.find(({ name }) => name === "main")!.lose();
+  await cluster.node(1).kv.put("missed", "x".repeat(400));
+  for (const node of [1, 2]) await cluster.node(node).components.checkpoints.makeAll();
+  await until("the transfer has begun", () => spy.mock.calls.length > 0);
+  return { resume, [Symbol.dispose]: () => (resume(), spy.mockRestore()) };
+}
+
+/** Enough for n3 to trim all that was decided before, unless it holds its log. */
+async function writeAndCheckpoint(cluster: Cluster): Promise<void> {
+  for (let round = 0; round < 4; round++) {
+    for (let n = 0; n < 5; n++) await cluster.node(1).kv.put(`later/${n}`, "x".repeat(400));
+    for (const node of [1, 2]) await cluster.node(node).components.checkpoints.makeAll();
+    await cluster.sleep(500);
+  }
+}
+
+const logOfThird = (cluster: Cluster) => cluster.running(3).view().groups[0]!;
+/** Entries leave memory early, as under load. */
+const evicting = { ...options.limits, suffixBytes: 1_000 };
+
+test.each(["download", "table"] as const)(
+  "a node keeps its log after the checkpoint while the step %s is slow, and needs no second one",
+  async (step) => {
+    await using cluster = await Cluster.start(topology, { ...options, limits: evicting });
+    using transfer = await stallTransfer(cluster, step);
+    const { decided } = logOfThird(cluster);
+    await writeAndCheckpoint(cluster);
+    expect(logOfThird(cluster).trimmed).toBeLessThanOrEqual(decided);
+    transfer.resume();
+    const read = () => cluster.node(3).kv.get("later/4", { consistency: "local" }).catch(() => null);
+    await until("n3 has caught up", read);
+    expect(cluster.node(3).components.checkpoints.stats().installed).toBe(1);
+  },
+);
+
+test("a transfer that is stuck holds only a bounded log", async () => {
+  const limits = { ...evicting, holdBytes: 2_000 };
+  await using cluster = await Cluster.start(topology, { ...options, limits });
+  using _transfer = await stallTransfer(cluster, "download");
+  const { decided } = logOfThird(cluster);
+  await writeAndCheckpoint(cluster);
+  expect(logOfThird(cluster).trimmed).toBeGreaterThan(decided);
+});
+
+test("the hold ends after the transfer", async () => {
+  await using cluster = await Cluster.start(topology, { ...options, limits: evicting });
+  using transfer = await stallTransfer(cluster, "download");
+  const { decided } = logOfThird(cluster);
+  transfer.resume();
+  await cluster.sleep(holdMs + 2_000);
+  using _unwritten = spyOn(cluster.running(3).checkpointing, "syncDecided")
+    .mockImplementation(() => Promise.reject(new Error("n3 writes no checkpoints")));
+  await writeAndCheckpoint(cluster);
+  expect(logOfThird(cluster).trimmed).toBeGreaterThan(decided);
 });
