@@ -62,6 +62,8 @@ export interface Context {
   full: boolean;
   /** The groups that accept commands even when the disk is full. */
   open: readonly GroupId[];
+  /** How much more the journal takes in this tick. Commands wait while it is used up. */
+  roomBytes: number;
   /** Monotonic time of the current step. */
   now: Millis;
   /** The machine's own wall clock at that step, unchecked. */

@@ -137,6 +137,8 @@ export type Input =
    * is decided, and those entries are no longer needed.
    */
   | { readonly kind: "resume"; readonly from: readonly Resume[] }
+  /** The disk is known to have space for this many more bytes of entries. Without this input, there is no limit. */
+  | { readonly kind: "room"; readonly bytes: number }
   /**
    * A peer or this node is loading a checkpoint and will read the entries after it, so nothing after these
    * instances is trimmed. An empty list releases the hold.

@@ -123,6 +123,7 @@ export class CoreNode {
       isLagging: () => this.lagging().size > 0,
       full: false,
       open: [],
+      roomBytes: Infinity,
       now: 0,
       wall: 0,
       isStopping: false,
@@ -272,6 +273,8 @@ export class CoreNode {
         return void (this.#context.delivered = Math.max(this.#context.delivered, input.stamp));
       case "persisted":
         return this.persistence.step(input);
+      case "room":
+        return this.persistence.setRoom(this.#context, input.bytes);
       case "read":
         return this.#context.reads.answer(input.request, input.entries);
       case "subscribe":

@@ -2,6 +2,7 @@
  * Tells the parts of a node which records are persisted. Under `async` that usually means written, but some records
  * must be synced before they are acknowledged (docs/design/journal.md#what-async-syncs).
  */
+import type { Context } from "./context.ts";
 import type { Input, JournalRecord } from "./effects.ts";
 import type { Entry } from "./entry.ts";
 import type { Group } from "./group/group.ts";
@@ -43,6 +44,12 @@ export class Persistence {
     this.#incarnations.persisted(except?.get(noGroup) ?? upTo);
     for (const other of this.#others) other.persisted(upTo);
     for (const group of this.#groups.values()) group.persisted(except?.get(group.id) ?? upTo);
+  }
+
+  setRoom(context: Pick<Context, "roomBytes">, bytes: number): void {
+    const resumes = context.roomBytes <= 0 && bytes > 0;
+    context.roomBytes = bytes;
+    if (resumes) this.#groups.forEach((group) => group.advance());
   }
 
   /** The group that may acknowledge nothing more until this record is synced, if any. Call right after its drain. */

@@ -179,7 +179,10 @@ export class Acceptor {
     }
     // With a full disk, commands are not accepted. They are fetched once there is space.
     if (ballot < log.ballot || this.#group.isFull && entry.kind === "batch") return;
-    if (ballot === log.ballot && entry.instance === log.last + 1 && !this.#awaitsStart(entry)) {
+    // They do not wait for room in a new ballot either, which would install them all in one record.
+    if (ballot > log.ballot && this.#awaitsRoom(entry)) return;
+    const mustWait = this.#awaitsStart(entry) || this.#awaitsRoom(entry);
+    if (ballot === log.ballot && entry.instance === log.last + 1 && !mustWait) {
       if (!log.fits(log.last, [entry])) return;
       this.append(entry);
     } else {
@@ -236,11 +239,17 @@ export class Acceptor {
     return log.decided < log.start && kind === "batch" && replicas.mayLoseEntries;
   }
 
+  /** A node that has lagged would otherwise queue more for its journal than the disk and its reserve can take. */
+  #awaitsRoom({ kind }: Entry): boolean {
+    return kind === "batch" && !this.#group.hasRoom;
+  }
+
   /** Appends the next entry of the ballot whose log this node holds. */
   append(entry: Entry): void {
     const { log, context, clock, decidedHint } = this.#group;
     decidedHint.recordStart();
     log.append(entry);
+    context.roomBytes -= entryBytes(entry);
     clock.see(entry.stamp + entry.count - 1);
     this.fanout.concerns(entry);
     this.#acknowledge(
@@ -255,7 +264,7 @@ export class Acceptor {
     if (!ahead || ahead.ballot < this.promised || ahead.ballot !== log.ballot) return;
     let next = ahead.entries.get(log.last + 1);
     for (const instance of ahead.entries.keys()) if (instance <= log.last) ahead.entries.delete(instance);
-    while (next && !this.#awaitsStart(next)) {
+    while (next && !this.#awaitsStart(next) && !this.#awaitsRoom(next)) {
       ahead.entries.delete(next.instance);
       if (!log.fits(log.last, [next])) return;
       this.append(next);
@@ -315,6 +324,7 @@ export class Acceptor {
     const { log, context, clock, learner, id } = this.#group;
     this.raise(promised);
     log.learn(above, entries);
+    for (const entry of entries) context.roomBytes -= entryBytes(entry);
     clock.see(log.topStamp);
     const lsn = context.out.record({ kind: "learn", group: id, promised: this.promised, above, entries });
     // Entries of the log's own ballot extend this node's vote. After any others there is nothing to

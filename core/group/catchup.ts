@@ -229,7 +229,7 @@ export class CatchUp {
       this.#group.advance(known);
       MARK: mark?.("catch-up: a decision installs a buffered ballot", fresh !== null && log.decided > known);
       if (fresh) this.#learnDecided(message);
-    } else if (fresh && !this.#group.isFull && log.fits(known, fresh)) {
+    } else if (fresh && this.#group.hasRoom && log.fits(known, fresh)) {
       acceptor.learn(message.promised, known, fresh);
       // A coordinator has all decided entries, unless its quorum's disks had lost some. They have replaced its ballot's log.
       this.#group.stepAside();

@@ -195,7 +195,7 @@ export class Coordinator {
         break;
       }
       if (this.#flightEntries >= limits.windowEntries || this.#flightBytes >= limits.windowBytes) break;
-      if (this.#queueBytes < limits.entryBytes && this.#gathers()) break;
+      if (!this.#group.hasRoom || this.#queueBytes < limits.entryBytes && this.#gathers()) break;
       const first = taken;
       let bytes = 0;
       let count = 0;

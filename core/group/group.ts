@@ -143,6 +143,11 @@ export class Group {
     return this.context.full && !this.context.open.includes(this.id);
   }
 
+  /** Whether the journal takes more commands of this group now. */
+  get hasRoom(): boolean {
+    return this.context.roomBytes > 0 && !this.isFull;
+  }
+
   get isAcceptor(): boolean {
     return this.spec.acceptors.includes(this.context.self);
   }

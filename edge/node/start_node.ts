@@ -26,6 +26,7 @@ import { Aside } from "./disk/aside.ts";
 import { contestedRecovery } from "../cluster/recovery/abandon.ts";
 import { ClusterIdentity } from "./membership/cluster_identity.ts";
 import { FullDisks } from "./disk/full_disks.ts";
+import { JournalRoom } from "./disk/journal_room.ts";
 import { Host, type Outlets } from "./host/host.ts";
 import { HostOrderer } from "./host/orderer.ts";
 import { connectPeers, openPeers, type PeerOptions } from "./host/peers.ts";
@@ -146,7 +147,7 @@ export class RunningNode {
       topology,
       clock: runtime.clock,
       journal,
-      allowanceBytes: (options.segmentBytes ?? segmentBytesDefault) / 2,
+      allowanceBytes: this.#allowanceBytes,
       view: () => this.#host.view(),
       submit: (input) => this.#host.submit(input),
       send: (to, message) => this.#link?.send({ to, message }),
@@ -382,8 +383,17 @@ export class RunningNode {
       this.#checkpoints?.isBacklogged?.() === true;
   }
 
+  get #allowanceBytes(): number {
+    return (this.#options.segmentBytes ?? segmentBytesDefault) / 2;
+  }
+
   #outlets(): Outlets {
     const { orderer } = this;
+    const { disk, journal } = this.#parts;
+    const { clock } = this.#options.runtime;
+    const isFull = (): boolean => orderer.full;
+    const room = disk &&
+      new JournalRoom({ disk, clock, journal, allowanceBytes: this.#allowanceBytes, isFull });
     return {
       send: (envelope) => this.#link?.send(envelope),
       deliver: (delivery) => {
@@ -405,6 +415,7 @@ export class RunningNode {
         this.#checkpoints?.onProposed();
       },
       isBacklogged: () => this.#hasDataBacklog(),
+      roomBytes: () => room?.bytes() ?? Infinity,
       crash: (error) => {
         orderer.close();
         this.#options.onFatal(error);
@@ -509,6 +520,7 @@ export class RunningNode {
       onCopyTooLarge: () => this.disks.onCopyTooLarge(),
       isLeftBehind: (group) => this.disks.isLeftBehind(group),
       reserve: (bytes) => this.#parts.journal.reserve(bytes),
+      afterReserve: () => this.#parts.journal.afterReserve(),
       makeRoom: () => this.#parts.journal.makeRoom(),
       throttle: (reason) => {
         this.orderer.throttled = reason;

@@ -52,6 +52,8 @@ export interface Outlets {
   proposed(ticket: number): void;
   /** Whether deliveries would add to data that already waits for the disk. Entries are not read back meanwhile. */
   isBacklogged?(): boolean;
+  /** How much more may be queued for the journal. */
+  roomBytes?(): number;
   /** The node has stopped after an invariant violation or a disk failure. This is the last call. */
   crash(error: Error): void;
 }
@@ -60,6 +62,7 @@ export interface Outlets {
 const tickInputsMax = 2_048;
 
 const backlogPollMs: Millis = 10;
+const roomPollMs: Millis = 100;
 
 interface Held {
   readonly lsn: Lsn;
@@ -267,7 +270,8 @@ export class Host {
     const inputs = this.#inbox.length > tickInputsMax ? this.#inbox.splice(0, this.#due()) : this.#inbox;
     if (inputs === this.#inbox) this.#inbox = [];
     else this.#schedule();
-    const ticket = this.#step(inputs);
+    const roomBytes = this.#outlets.roomBytes?.() ?? Infinity;
+    const ticket = this.#step(inputs, roomBytes);
     const effects = this.#core.drain();
     this.#view = null;
     this.#isDelivering = true;
@@ -286,7 +290,10 @@ export class Host {
     for (const group of effects.behind) this.#outlets.behind(group, effects.diverged.includes(group));
     if (ticket > 0) this.#outlets.proposed(ticket);
     this.#tickMs = null;
-    this.#wake(effects.wakeAt);
+    // No input follows the records that the core has not asked for.
+    this.#wake(
+      roomBytes > 0 ? effects.wakeAt : Math.min(effects.wakeAt, this.#clock.now().mono + roomPollMs),
+    );
     if (effects.contest) this.#outlets.contest?.(effects.contest);
   }
 
@@ -309,9 +316,10 @@ export class Host {
   }
 
   /** Returns the last ticket among the inputs, or 0 if there is none. */
-  #step(inputs: readonly Input[]): number {
+  #step(inputs: readonly Input[], roomBytes: number): number {
     const now = this.#clock.now();
     this.#tickMs = now.mono;
+    if (roomBytes !== Infinity) this.#core.step({ kind: "room", bytes: roomBytes }, now);
     let ticket = 0;
     for (const input of inputs) {
       if (input.kind === "propose" || input.kind === "attempt") ticket = input.ticket;

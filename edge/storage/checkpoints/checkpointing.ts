@@ -45,8 +45,9 @@ export interface Checkpointing {
   onCopyTooLarge?(): void;
   /** Whether the group continues without this node, which accepts none of its commands because its disk is full. */
   isLeftBehind(group: GroupId): boolean;
-  /** As `Journal.reserve` and `Journal.makeRoom`. */
+  /** As `Journal.reserve`, `Journal.afterReserve` and `Journal.makeRoom`. */
   reserve(bytes: number): void;
+  afterReserve(): Promise<void>;
   makeRoom(): Promise<boolean>;
   /** Applies backpressure: rejects new commands with this reason, or accepts them again if it is null. */
   throttle(reason: Parts | null): void;

@@ -7,7 +7,10 @@ import { isDiskFull } from "../../runtime/system_errors.ts";
 import type { Checkpointing } from "./checkpointing.ts";
 import type { Files } from "../data/partial_file.ts";
 
-export function reservedFiles(files: Files, node: Pick<Checkpointing, "isDiskFull" | "makeRoom">): Files {
+export function reservedFiles(
+  files: Files,
+  node: Pick<Checkpointing, "isDiskFull" | "afterReserve" | "makeRoom">,
+): Files {
   const withRoom = async (write: () => Promise<void>): Promise<void> => {
     for (let hasMore = true;;) {
       try {
@@ -30,9 +33,13 @@ export function reservedFiles(files: Files, node: Pick<Checkpointing, "isDiskFul
     size: (name) => files.size(name),
     remove: (name) => files.remove(name),
     rename: (name, to) => files.rename(name, to),
-    // Some file systems need space even for an empty file.
-    preallocate: (name, bytes) =>
-      node.isDiskFull() ? withRoom(() => files.preallocate(name, bytes)) : files.preallocate(name, bytes),
+    async preallocate(name, bytes) {
+      await node.afterReserve();
+      // Some file systems need space even for an empty file.
+      await (node.isDiskFull()
+        ? withRoom(() => files.preallocate(name, bytes))
+        : files.preallocate(name, bytes));
+    },
     async open(name) {
       const file = await files.open(name);
       return {

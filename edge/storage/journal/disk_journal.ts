@@ -318,6 +318,10 @@ export class DiskJournal implements Journal {
     this.#space.reserve(bytes);
   }
 
+  afterReserve(): Promise<void> {
+    return this.#space.afterReserve();
+  }
+
   async makeRoom(): Promise<boolean> {
     const space = this.#space;
     // Without its next segment, the journal could not record the commands that free space.

@@ -90,6 +90,8 @@ export interface Journal {
   read(group: GroupId, from: Instance, to: Instance, bytesMax: number): Promise<Entry[]>;
   /** Reserves this much additional space, which the store uses when the disk is full. */
   reserve(bytes: number): void;
+  /** Resolves once the reserve exists, or has not fitted. No file of the store may take its space first. */
+  afterReserve(): Promise<void>;
   /** Releases part of the reserve after a write of the store found the disk full. Returns false if none is left. */
   makeRoom(): Promise<boolean>;
   /** Appends are blocked because the disk is full and the reserve is exhausted. */

@@ -138,6 +138,10 @@ export class MemoryJournal implements Journal {
 
   reserve(): void {}
 
+  afterReserve(): Promise<void> {
+    return Promise.resolve();
+  }
+
   makeRoom(): Promise<boolean> {
     return Promise.resolve(false);
   }

@@ -100,6 +100,12 @@ export class Space {
     this.#serialized(() => this.#probe()).catch(this.#options.onFailure);
   }
 
+  async afterReserve(): Promise<void> {
+    this.reserveNow();
+    // A step that waits also ends the pacing of the one before it.
+    if (!this.#reserved && !this.full) await this.#serialized(() => Promise.resolve());
+  }
+
   /** Reserves this much additional space for the store, rounded down to whole pieces. */
   reserve(bytes: number): void {
     const wanted = Math.floor(bytes / this.#options.pieceBytes);

@@ -15,7 +15,6 @@ import { testIdentity } from "../../harness/identity.ts";
 import { Simulation } from "../../harness/simulation/simulation.ts";
 import { withRoom } from "../../harness/small_disk.ts";
 import { elapse, until } from "../../harness/until.ts";
-import { expectedFailure } from "../../harness/expected_failure.ts";
 import { Prng } from "../../sim/prng.ts";
 import { again, inDirectory, topologyOf } from "../storage/checkpoints/kit.ts";
 
@@ -34,12 +33,14 @@ interface Variant {
   readonly keptValues?: number;
   /** The small node is killed this long after it has begun to delete its old state. */
   readonly killAfterMs?: number;
+  /** The small node is paused from this write to the 120th, and then receives them all at once. */
+  readonly pausedAt?: number;
 }
 
 async function fillAndDelete(
   seed: number,
   directory: string,
-  { keptValues = 0, killAfterMs }: Variant,
+  { keptValues = 0, killAfterMs, pausedAt }: Variant,
 ): Promise<void> {
   const prng = new Prng(seed);
   const oneOf = <T>(choices: readonly T[]): T => choices[Math.floor(prng.unit() * choices.length)]!;
@@ -80,8 +81,10 @@ async function fillAndDelete(
   let n3 = first!;
 
   await elapse(prng.unit() * 1_500, "the reserve may exist by then, or not");
-  const pauseMs = oneOf([0, 0, 100, 400]);
+  const pauseMs = pausedAt === undefined ? oneOf([0, 0, 100, 400]) : 0;
   for (let n = 0; n < 130; n++) {
+    if (n === pausedAt) machines[2]!.pause();
+    if (n === 120 && pausedAt !== undefined) machines[2]!.resume();
     if (prng.unit() < 0.05) chooseSpeeds();
     const paused = pauseMs > 0 && prng.unit() < 0.05 ? oneOf(machines) : null;
     if (paused?.paused === false) {
@@ -110,6 +113,7 @@ async function fillAndDelete(
   await until("n3 has the write itself", () => n3.kv.get("after", { consistency: "local" }));
   const entries = await Array.fromAsync(n3.kv.list({ prefix: "", consistency: "local" }));
   expect(entries.length).toBe(2 + keptValues);
+  await until("its journal has shrunk", () => n3.components.node.journalStats().segments <= 3);
   if (keptValues === 0) return;
   const shared = dataFiles().filter((file) => filesBefore.includes(file));
   expect([hasDiscarded, shared.length, shared.filter((file) => removed.includes(file))]).toEqual([
@@ -135,9 +139,9 @@ function run(seed: number, variant: Variant = {}): Promise<void> {
 
 /**
  * The node is busy with its own checkpoint whenever an offer arrives (251), has no room for a checkpoint's file (195), holds
- * part of a larger one (225), keeps half of its data in the open file (141), and fills up during an installation (117).
+ * part of a larger one (225), keeps half of its data in the open file (141), fills up during an installation (117), and lags before it fills up (1082).
  */
-const regressions = [251, 195, 225, 141, 117];
+const regressions = [251, 195, 225, 141, 117, 1082];
 const seeds = [...regressions, ...Array.from({ length: 100 }, (_, at) => at + 1)];
 
 test.each(sample(20, seeds))(
@@ -153,7 +157,7 @@ test.each([0, 2, 5, 10, 30, 100])(
   (killAfterMs) => run(195, { killAfterMs }),
 );
 
-test(
-  "a node recovers if its journal has taken nearly the whole disk",
-  expectedFailure("disk-fills-before-reserve", /n3 accepts a write/, () => run(1082)),
+test.each([1, 2, 3, 4, 5, 6, 7, 8])(
+  "a node recovers if it receives more at once than its disk holds: seed %d",
+  (seed) => run(seed, { pausedAt: 25 }),
 );
