@@ -9,6 +9,7 @@ import { DataDirectory } from "../../../../edge/storage/data/directory.ts";
 import { defaultServiceLimits } from "../../../../services/limits.ts";
 import { Cluster } from "../../../harness/cluster.ts";
 import { reaching } from "../../../harness/marks.ts";
+import { withRoom } from "../../../harness/small_disk.ts";
 import { until } from "../../../harness/until.ts";
 import { checkpointFiles } from "./kit.ts";
 
@@ -76,6 +77,45 @@ test("checkpoints that do not fit leave the node its own", async () => {
   await until("n3 has tried three times", () => download.mock.calls.length > 3);
   expect(await checkpointFiles(cluster.directory(3))).toEqual([expect.any(String), own!]);
 });
+
+test.each([["keeps a diverged state", true], ["deletes any other state", false]])(
+  "a node whose disk fills up while it fetches a smaller checkpoint %s",
+  async (_, hasDiverged) => {
+    const machines: { room: number }[] = [];
+    await using cluster = await Cluster.start(topology, {
+      ...options,
+      segmentBytes: 1 << 18,
+      serviceLimits: { ...options.serviceLimits, historyBytes: 1_000 },
+      runtime: (runtime) => {
+        const machine = withRoom(runtime, 1 << 30);
+        machines.push(machine);
+        return machine;
+      },
+    });
+    await cluster.settled();
+    const { kv } = cluster.node(1);
+    for (let n = 0; n < 30; n++) await kv.put(`large/${n}`, "x".repeat(4_000));
+    await cluster.node(3).kv.get("large/0");
+    await cluster.node(3).components.checkpoints.makeAll();
+    await cluster.stop(3);
+    await kv.deleteRange({ prefix: "large/" });
+    await outrun(cluster);
+    await cluster.sleep(10_000);
+    await outrun(cluster);
+    const [{ resume }] = await Promise.all([
+      cluster.pauseAt("checkpoint transfer: adopted"),
+      cluster.open(3),
+    ]);
+    const { checkpointing } = cluster.running(3);
+    spyOn(checkpointing, "isLeftBehind").mockReturnValue(true);
+    spyOn(checkpointing, "contradicts").mockReturnValue(hasDiverged);
+    machines.at(-1)!.room = 0;
+    resume();
+    await cluster.sleep(5_000);
+    machines.at(-1)!.room = 1 << 30;
+    expect(cluster.notices.some((notice) => notice.includes("is deleting its old state"))).toBe(!hasDiverged);
+  },
+);
 
 /** n3 follows the log, but its replica needs a checkpoint. The first call of this step waits for `resume`. */
 async function stallTransfer(cluster: Cluster, step: "download" | "table") {
