@@ -415,7 +415,7 @@ export class RunningNode {
         this.#checkpoints?.onProposed();
       },
       isBacklogged: () => this.#hasDataBacklog(),
-      roomBytes: () => room?.bytes() ?? Infinity,
+      ...room && { roomBytes: () => room.bytes() },
       crash: (error) => {
         orderer.close();
         this.#options.onFatal(error);

@@ -319,7 +319,7 @@ export class Host {
   #step(inputs: readonly Input[], roomBytes: number): number {
     const now = this.#clock.now();
     this.#tickMs = now.mono;
-    if (roomBytes !== Infinity) this.#core.step({ kind: "room", bytes: roomBytes }, now);
+    if (this.#outlets.roomBytes) this.#core.step({ kind: "room", bytes: roomBytes }, now);
     let ticket = 0;
     for (const input of inputs) {
       if (input.kind === "propose" || input.kind === "attempt") ticket = input.ticket;
