@@ -143,9 +143,9 @@ export class Group {
     return this.context.full && !this.context.open.includes(this.id);
   }
 
-  /** Whether the journal takes more commands of this group now. */
+  /** Whether the journal takes more commands of this group now. Those of the configuration group are small, and others depend on them. */
   get hasRoom(): boolean {
-    return this.context.roomBytes > 0 && !this.isFull;
+    return (this.context.roomBytes > 0 || this.id === metaId) && !this.isFull;
   }
 
   get isAcceptor(): boolean {

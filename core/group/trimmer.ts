@@ -135,6 +135,8 @@ export class Trimmer {
     // replicas.
     const awaited = this.#next === undefined ? [] : [this.#safeIn(this.#next.learners)];
     for (const { peer, instance } of context.full ? [] : this.#holds.values()) {
+      // This node has given up the replica that would have read those entries.
+      if (peer === context.self && !this.#group.isLearner) continue;
       const safe = peer === context.self ? this.safe : this.#group.beatOf(peer)?.safe ?? 0;
       awaited.push(Math.max(instance, safe));
     }

@@ -116,3 +116,12 @@ test("the hold of a starting node keeps only what its own checkpoints do not cov
   trimmer.checkpointed(60);
   expect(learn({ learners: [1, 2, 3] })).toBe(60);
 });
+
+test("a node's own hold ends when it gives up its replica, and a peer's does not", () => {
+  const { trimmer, learn } = trimming();
+  trimmer.hold(-1, 1, 20);
+  trimmer.hold(1, 4, 30);
+  expect(learn({})).toBe(0);
+  trimmer.checkpointed(10);
+  expect(learn({ learners: [2, 3] })).toBe(30);
+});

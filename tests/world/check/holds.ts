@@ -14,7 +14,10 @@ export class Holds {
     checkpointing.submit = (input) => {
       if (input.kind === "hold") {
         if (input.peer === undefined) holders.delete(input.holder);
-        else holders.add(input.holder);
+        // The receiver of a checkpoint holds only entries that it could not erase yet anyway.
+        else if (input.peer !== node || input.groups.every(({ instance }) => instance === 0)) {
+          holders.add(input.holder);
+        }
       }
       submit(input);
     };
