@@ -156,6 +156,7 @@ export class ClusterAgent {
       view,
       // The etcd ports may be on other nodes.
       usesEtcd: async (call) => options.servesEtcd || await services.kv.get(counterKey, call) !== null,
+      askHost: knownHosts(services.context, self, options.resolved.advertised.domains ?? {}),
       isNew: () => services.context.orderer.startedEmpty && node.standing !== "wiped",
       found: (call, actor) => this.#first!.found(call, actor === "operator"),
       complete: (next, before = next) => {
@@ -212,11 +213,6 @@ export class ClusterAgent {
       survey: (nodes) => node.survey(nodes),
       onRepair: options.onRepair,
       reportRepairs: this.unmet.reporter(),
-      knowsHosts: knownHosts({
-        context: services.context,
-        self,
-        own: options.resolved.advertised.domains ?? {},
-      }),
       handOver: (group, fallbacks) => node.orderer.handover(group, 0, fallbacks),
       services,
       makeCheckpoints: () => checkpoints.makeAll(),

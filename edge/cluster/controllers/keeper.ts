@@ -24,6 +24,7 @@ import { hasRepairs, Repairer, type RepairerOptions } from "./repairer.ts";
 import { groupsOfShards, membersOf, placed, withNodesExchanged } from "../changes/regions/roles.ts";
 import { hasShardStep, incarnationsIn, shardStepDelayMs, stepShards } from "../changes/regions/shards.ts";
 import type { Contents } from "../regions/spread.ts";
+import { nullIfHostUnknown } from "../rules/hosts.ts";
 
 export { sampleMs } from "./member_health.ts";
 
@@ -77,7 +78,7 @@ export class RegionKeeper {
   }
 
   async poll(document: ClusterDocument): Promise<void> {
-    const { configStore, view, knowsHosts } = this.#options;
+    const { configStore, view } = this.#options;
     for (const { policy: { name, successor, shards, group: first }, group: { id } } of this.#own(document)) {
       if (
         id === first && successor !== undefined && this.#coordinates(id) &&
@@ -89,7 +90,6 @@ export class RegionKeeper {
       if (id === first) await this.#stepShards(document, id);
       const { roles, document: planned } = this.#plan(document, id);
       if (!this.#isStable(`roles ${id}`, roles)) continue;
-      if (await knowsHosts?.(document, planned) === false) continue;
       if (shards !== undefined && !await this.#repairer.hasRoom(document, planned)) continue;
       await configStore.change((current) => {
         const plan = this.#plan(current, id);
@@ -99,7 +99,7 @@ export class RegionKeeper {
         );
         this.#repairer.noteChange(current, before!, after!, silentIn(view()));
         return plan.document;
-      }, { actor: "keeper" });
+      }, { actor: "keeper" }).catch(nullIfHostUnknown);
     }
   }
 
@@ -115,7 +115,7 @@ export class RegionKeeper {
 
   /** The first shard's coordinator takes the steps that concern several shards, between their repairs. */
   async #stepShards(document: ClusterDocument, first: GroupId): Promise<void> {
-    const { configStore, self, balancer, knowsHosts } = this.#options;
+    const { configStore, self, balancer } = this.#options;
     const step = (current: ClusterDocument, contents?: Contents): ClusterDocument => {
       const [policy, view] = [policyOf(current, first), this.#options.view()];
       if (!policy || !this.#coordinates(first) || isAdvancing(current, policy, view)) return current;
@@ -137,7 +137,6 @@ export class RegionKeeper {
     const next = step(document);
     const plan = planOf(document, next);
     if (!this.#isStable(`shards ${first}`, plan, shardStepDelayMs(policy, next))) return;
-    if (await knowsHosts?.(document, next) === false) return;
     if (!await this.#repairer.hasRoom(document, next)) return;
     const isFirstJob = policy.attempt === undefined && policyOf(next, first)!.attempt !== undefined;
     const contents = isFirstJob ? await balancer?.contents() : undefined;
@@ -148,7 +147,7 @@ export class RegionKeeper {
       MARK: mark?.("shards: about to empty one", policyOf(next, first)!.emptying !== undefined);
       MARK: mark?.("shards: about to close one", closedIn(next) > closedIn(current));
       return next;
-    }, { actor: "automatic" });
+    }, { actor: "automatic" }).catch(nullIfHostUnknown);
   }
 
   /** Counts a poll, and returns whether enough in a row have had this plan. An empty plan is none. */

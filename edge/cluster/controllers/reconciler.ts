@@ -31,7 +31,7 @@ const stablePolls = 8;
 export interface ReconcilerOptions
   extends
     MoveDriverOptions,
-    Pick<KeeperOptions, "survey" | "onRepair" | "knowsHosts" | "reportRepairs">,
+    Pick<KeeperOptions, "survey" | "onRepair" | "reportRepairs">,
     Pick<GroupRemoverOptions, "makeCheckpoints" | "logsIn"> {
   /** Sees each attempt at a step of a move, and settles like it. */
   readonly watchMove?: (step: string, attempt: Promise<void>) => Promise<void>;
@@ -172,7 +172,6 @@ export class Reconciler {
     this.#planned = { voters: key, polls: key === this.#planned.voters ? this.#planned.polls + 1 : 1 };
     if (voters === null || this.#planned.polls < stablePolls) return;
     this.#planned.polls = 0;
-    if (await this.#options.knowsHosts?.(document, setMetaVoters(document, voters)) === false) return;
     await configStore.change(
       (current) => plan(current)?.join() === key ? setMetaVoters(current, voters) : current,
       { actor: "keeper" },

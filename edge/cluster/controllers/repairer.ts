@@ -22,7 +22,7 @@ import { groupsOfShards, membersOf } from "../changes/regions/roles.ts";
 import { type HealthView, sicknessOf, type Symptom, unfitFor } from "../document/sickness.ts";
 import { failingTogether } from "../document/survival.ts";
 import type { ReportUnmet, UnmetReason } from "../document/unmet.ts";
-import type { KnowsHosts } from "./known_hosts.ts";
+import { nullIfHostUnknown } from "../rules/hosts.ts";
 import { sampleMs } from "./member_health.ts";
 import { type Prospect, reportOf, type Trouble } from "./repair_reports.ts";
 
@@ -52,7 +52,6 @@ export interface RepairerOptions {
   readonly view: () => HealthView;
   readonly services: { readonly context: Pick<Context, "peers"> };
   readonly onRepair?: (repair: Repair) => void;
-  readonly knowsHosts?: KnowsHosts;
   readonly reportRepairs?: ReportUnmet;
   readonly log: (sentence: string) => void;
 }
@@ -226,14 +225,11 @@ export class Repairer {
   }
 
   async #repair(document: ClusterDocument, id: GroupId): Promise<void> {
-    const { configStore, knowsHosts } = this.#options;
+    const { configStore } = this.#options;
     const planned = this.#plan(document, id);
-    if (planned !== document && await knowsHosts?.(document, planned) === false) {
-      return void this.#uninformed.add(id);
+    if (planned === document || !await this.hasRoom(document, planned)) {
+      return void this.#uninformed.delete(id);
     }
-    this.#uninformed.delete(id);
-    if (planned === document) return;
-    if (!await this.hasRoom(document, planned)) return;
     const membersIn = (one: ClusterDocument): string => membersOf(groupIn(one, id)!).join();
     let before: ClusterDocument | undefined;
     let troubles: readonly Trouble[] = [];
@@ -245,7 +241,9 @@ export class Repairer {
       troubles = this.#troubles(current, id);
       MARK: mark?.("repair: about to replace a member", next !== current && id !== metaId, id);
       return next;
-    }, { actor: "automatic" });
+    }, { actor: "automatic" }).catch(nullIfHostUnknown);
+    if (after === null) return void this.#uninformed.add(id);
+    this.#uninformed.delete(id);
     this.#backOff(after);
     if (before !== undefined) this.#onCommitted(before, groupIn(after, id)!, troubles);
   }

@@ -19,6 +19,7 @@ import {
   type KeyMove,
   type LogMove,
 } from "../document/document.ts";
+import { chooseApart, located } from "../document/domains.ts";
 import { addGroup, type NewGroup } from "../changes/keys.ts";
 import { mergedBy } from "../changes/learners.ts";
 import { canVote, quote, refuse } from "../document/refusals.ts";
@@ -97,11 +98,12 @@ function acceptorsAtHome(
   if (policy?.shards === undefined) return undefined;
   const votes = ({ id }: ClusterNode): number =>
     document.groups.filter(({ acceptors }) => acceptors.includes(id)).length;
-  const home = document.nodes.filter((node) =>
+  const home = located(document.nodes).filter((node) =>
     node.region === policy.name && canVote(node) && incarnations.has(node.id)
   );
   if (home.length === 0) return undefined;
-  return home.sort((a, b) => votes(a) - votes(b)).slice(0, nodesPerShard).map(({ name }) => name);
+  return chooseApart(home, nodesPerShard, (node, onHost, inZone) => [onHost, votes(node), inZone])
+    .map(({ name }) => name);
 }
 
 /** Those of a group in which this node votes, so that the operator chooses where the keys are stored. */

@@ -5,6 +5,7 @@ import type { GroupSpec } from "../../../core/topology.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { QuotaRules } from "../../../services/call/quotas/rules.ts";
 import type { ClusterDocument } from "../document/document.ts";
+import type { Domains } from "../document/domains.ts";
 import type { Room } from "./document_size.ts";
 
 /**
@@ -42,6 +43,8 @@ export interface Facts {
   readonly usesEtcd: boolean;
   /** The groups that have logs for a new job to find. */
   readonly logHomes: readonly GroupId[];
+  /** The replies of the nodes that this change has asked for their hosts. Null: the node has not responded. */
+  readonly hosts: ReadonlyMap<NodeId, Domains | null>;
   readonly room: Room;
   readonly quotas?: QuotaRules | undefined;
 }

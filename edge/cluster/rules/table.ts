@@ -6,6 +6,7 @@ import { lostIn } from "../../../core/view.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import { assertSurvival, assertWithinPolicy } from "./automatic.ts";
 import { checkRoom } from "./document_size.ts";
+import { checkHostsKnown } from "./hosts.ts";
 import { checkMoveLimits } from "./move_limits.ts";
 import {
   checkClosedSource,
@@ -40,6 +41,7 @@ export const rules: Readonly<Record<string, Rule>> = {
     check: (before, after, { room, view }) => checkRoom(before, after, room, () => lostIn(view)),
     exempt: ["recovery"],
   },
+  "absent-acceptor": { check: checkHostsKnown, exempt: [] },
   "within-policy": { check: assertWithinPolicy, exempt: asked },
   // The reconciler moves votes when a node has joined.
   "survival": { check: assertSurvival, exempt: asked.filter((actor) => actor !== "reconciler") },

@@ -15,8 +15,10 @@ import { setMetaVoters } from "../changes/membership.ts";
 import type { Change } from "../document/change.ts";
 import { type Base, ConfigEntries, type Written } from "./config_entries.ts";
 import { type ClusterDocument, documentKey, initialDocument, type PublicKeys } from "../document/document.ts";
+import type { AskHost } from "../controllers/known_hosts.ts";
 import type { FormerRoles } from "../document/former_roles.ts";
 import type { Actor, Facts } from "../rules/rule.ts";
+import { doubtedVoters, withReplies } from "../rules/hosts.ts";
 import { judge } from "../rules/table.ts";
 import { assertAllButKeys, assertChange, assertKeys } from "../rules/invariants.ts";
 import { firstVoters, silentIn } from "../document/placement.ts";
@@ -59,6 +61,8 @@ export interface ConfigStoreOptions {
   readonly view: () => NodeView;
   /** Whether the cluster has etcd clients. Asked only if an operator would split their keys. Default false. */
   readonly usesEtcd?: (options: CallOptions) => Promise<boolean>;
+  /** Default: no node responds. */
+  readonly askHost?: AskHost;
   /** Whether this node began empty, and has not lost a disk. Default false. */
   readonly isNew?: () => boolean;
   /** Called before a change that finds no document. It may store one, or throw. Otherwise the change starts from the topology. */
@@ -249,19 +253,26 @@ export class ConfigStore {
     }
   }
 
-  async #change(make: Change, request: ChangeRequest, usesEtcd: boolean): Promise<ClusterDocument> {
+  async #change(
+    make: Change,
+    request: ChangeRequest,
+    usesEtcd: boolean,
+    hosts: Facts["hosts"] = new Map(),
+  ): Promise<ClusterDocument> {
+    let unasked: readonly NodeId[] = [];
     const { actor, dryRun = false, logHomes = [], effects, signal } = request;
     const { valueBytesMax: bytesMax = defaultServiceLimits.valueBytesMax } = this.#options;
     const apply = (document: ClusterDocument): ClusterDocument => {
       const view = this.#options.view();
-      const before = withAcceptorsRestored(document, view);
+      const before = withReplies(withAcceptorsRestored(document, view), hosts);
       const [down, forced] = [silentIn(view), forcedGroups(document, view)];
       const made = make(before, down);
+      unasked = doubtedVoters(before, made, hosts).map(({ id }) => id).filter((id) => !hosts.has(id));
       // The other actors relieve a full node, or continue what has been accepted.
       const full = actor === "place" || actor === "operator" ? this.#options.fullOfRanges?.() : null;
       const room = { bytesMax, full, boundsSize: this.#newest?.ranges?.size ?? 0 };
       const quotas = this.#options.quotas?.();
-      judge(before, made, { actor, view, down, forced, usesEtcd, logHomes, room, quotas });
+      judge(before, made, { actor, view, down, forced, usesEtcd, logHomes, hosts, room, quotas });
       const next = this.#options.complete?.(made, document) ?? made;
       (dryRun ? assertChange : assertAllButKeys)(document, next);
       return next;
@@ -274,8 +285,17 @@ export class ConfigStore {
       entry = await this.#read(signal);
     }
     if (callers.includes(actor)) await this.#untilInformed(signal ?? this.#closing.signal);
-    if (dryRun) return apply((await this.#load(entry, signal ? { signal } : {})).document);
-    return await this.#queue.submit({ apply, entry, effects, signal });
+    try {
+      if (dryRun) return apply((await this.#load(entry, signal ? { signal } : {})).document);
+      return await this.#queue.submit({ apply, entry, effects, signal });
+    } catch (error) {
+      if (unasked.length === 0 || reasonOf(error)?.kind !== "absent-acceptor") throw error;
+    }
+    const [replies, down] = [new Map(hosts), silentIn(this.#options.view())];
+    await Promise.all([...new Set(unasked)].map(async (id) => {
+      replies.set(id, down.includes(id) ? null : await this.#options.askHost?.(id) ?? null);
+    }));
+    return await this.#change(make, request, usesEtcd, replies);
   }
 
   /** A node serves calls before it has heard from all its peers. It waits for them only once. */

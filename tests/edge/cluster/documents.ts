@@ -97,6 +97,7 @@ export function judged(change: Change, facts: Partial<Facts> = {}): Change {
       forced: forcedGroups(before, view),
       usesEtcd: true,
       logHomes: [],
+      hosts: new Map(next.nodes.map(({ id }) => [id, {}])),
       room: { bytesMax: 1 << 20, boundsSize: 0 },
       ...facts,
     });

@@ -1,9 +1,6 @@
-/** Which members count as sick, and which voters' hosts as known. */
+/** Which members count as sick. */
 import { expect, test } from "bun:test";
-import { CarillonError } from "../../../core/errors.ts";
 import type { MemberView } from "../../../core/view.ts";
-import { setMetaVoters } from "../../../edge/cluster/changes/membership.ts";
-import { knownHosts } from "../../../edge/cluster/controllers/known_hosts.ts";
 import { MemberHealth } from "../../../edge/cluster/controllers/member_health.ts";
 import { founded } from "./regional.ts";
 
@@ -65,20 +62,4 @@ test.each<[string, string, (sample: number) => State]>([
   ["was restarted twice", "healthy", (at) => ({ isSilent: at > 30 && at !== 35 })],
 ])("a member that %s is %s", (_, expected, stateAt) => {
   expect(sicknessAfter(stateAt)).toBe(expected);
-});
-
-test("votes wait for a node that has a host to announce, or may have one", async () => {
-  const before = founded({ fra: 3 });
-  const knows = (call: () => Promise<unknown>) =>
-    knownHosts({
-      context: { peers: { call, handle() {} } } as never,
-      self: 1,
-      own: { host: "a" },
-    })(
-      before,
-      setMetaVoters(before, [2, 3]),
-    );
-  expect(await knows(() => Promise.resolve({}))).toBe(true);
-  expect(await knows(() => Promise.resolve({ host: "b" }))).toBe(false);
-  expect(await knows(() => Promise.reject(new CarillonError("timeout", "It is down")))).toBe(false);
 });

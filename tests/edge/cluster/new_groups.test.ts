@@ -21,8 +21,12 @@ const plain = parseTopology({
   groups: [{ name: "main", acceptors: ["fra-1"], keys: [{}] }],
 });
 
+/** The nodes name their hosts, so that no change has to ask one that is paused. */
 async function start(topology: Topology): Promise<Cluster> {
-  const cluster = await Cluster.start(withMeta(topology), { durability: "sync" });
+  const cluster = await Cluster.start(withMeta(topology), {
+    durability: "sync",
+    options: (host) => ({ host }),
+  });
   await cluster.settled();
   await cluster.sleep(500);
   return cluster;

@@ -4,8 +4,9 @@ import { readFileSync } from "node:fs";
 import { reasonOf } from "../../../core/reasons.ts";
 import type { GroupSpec } from "../../../core/topology.ts";
 import type { Admin } from "../../../edge/admin/api.ts";
-import { setGroup, setMetaVoters } from "../../../edge/cluster/changes/membership.ts";
+import { announce, setGroup, setMetaVoters } from "../../../edge/cluster/changes/membership.ts";
 import { startJob } from "../../../edge/cluster/changes/move_jobs.ts";
+import { addGlobal } from "../../../edge/cluster/changes/regions/global.ts";
 import type { Change } from "../../../edge/cluster/document/change.ts";
 import { withGroupReplaced, withMeta } from "../../../edge/cluster/document/document.ts";
 import { prefixRange } from "../../../edge/cluster/document/prefixes.ts";
@@ -158,6 +159,26 @@ const cases: Readonly<Record<string, Case>> = {
   "configuration-size": {
     options: { serviceLimits: { valueBytesMax: 4_096 } },
     ...moving(`${"t".repeat(400)}/`, "iad"),
+  },
+  "absent-acceptor": {
+    options: { options: (host) => ({ host }) },
+    async arrange(cluster) {
+      cluster.kill(3);
+      await cluster.sleep(3_000);
+      await cluster.control(1).change(announce(3, { region: "iad", domains: {} }), false);
+    },
+    change: addGlobal(
+      "flags/",
+      {},
+      [],
+      Object.assign(new Map([[1, 1], [2, 1]]), { seen: new Map([[3, 1]]) }),
+    ),
+    request: {
+      command: "global add flags/",
+      http: "PUT /v1/global?prefix=flags/",
+      call: (admin) => admin.addGlobal("flags/"),
+    },
+    place: null,
   },
   "within-policy": { change: moving("t/", "iad").change, message: "alter the policy of keys", place: null },
   "survival": { change: (now) => setMetaVoters(now, [1]), message: "lower what it survives", place: null },

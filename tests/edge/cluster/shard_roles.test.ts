@@ -1,6 +1,7 @@
 /** Which nodes get the roles of shards, as pure functions of the stored configuration. */
 import { describe, expect, test } from "bun:test";
 import * as fc from "fast-check";
+import { errorFrom } from "../../../core/reasons.ts";
 import type { NodeView } from "../../../core/view.ts";
 import type { Change } from "../../../edge/cluster/document/change.ts";
 import {
@@ -442,12 +443,14 @@ describe("a shard's coordinator", () => {
           { node: id, suspected: state.down.includes(id), lastSeenAt: state.lastSeenAt, incarnation: 1 }
         )),
       }) as unknown as NodeView;
-    const change = (make: Change) => Promise.resolve(state.document = make(state.document, state.down));
+    const change = (make: Change) =>
+      knowsHosts
+        ? Promise.resolve(state.document = make(state.document, state.down))
+        : Promise.reject(errorFrom("joining", { kind: "absent-acceptor", text: "its host is unknown" }));
     // Every node has room.
     const services = { context: { peers: { call: () => Promise.resolve(null) } } } as never;
     const reports: string[] = [];
     const keeper = new RegionKeeper({
-      knowsHosts: () => Promise.resolve(knowsHosts),
       reportRepairs: (all) => void reports.push(...all.map(({ kind, outlook }) => `${kind}: ${outlook}`)),
       self: 1,
       view,

@@ -31,4 +31,6 @@ test("a change passes if it keeps the votes apart, finds them together, or is an
   expect(step(crowded, votingAt(1, 3, 4))).not.toThrow();
   const nodes = crowded.nodes.map((node) => node.id === 3 ? { ...node, isLeaving: true as const } : node);
   expect(step(spread, { ...crowded, nodes })).not.toThrow();
+  const unknown = nodes.map(({ host: _, ...node }) => node);
+  expect(step(spread, { ...crowded, nodes: unknown })).toThrow("before n1 has announced its host");
 });

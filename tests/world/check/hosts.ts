@@ -9,16 +9,12 @@ import type { Snapshot } from "./shards.ts";
 
 type Domains = Sharding["domains"];
 
-/**
- * `failed`: the nodes that had been silent or full by then. They excuse nothing, but tell one defect from another.
- * `undrained`: those whose drain the operator undoes. One version can have both orders, and then shows neither.
- */
+/** `failed`: the nodes that had been silent or full by then. They excuse nothing, but tell one defect from another. */
 export function checkHosts(
   domains: Domains,
   before: Snapshot,
   after: Snapshot,
   failed: ReadonlySet<NodeId>,
-  undrained: readonly NodeId[] = [],
 ): void {
   const placed = after.regions!.flatMap(({ group, moreGroups = [] }) => [group, ...moreGroups]);
   const shards = after.regions!.flatMap(({ moreGroups = [] }) => moreGroups);
@@ -27,16 +23,10 @@ export function checkHosts(
     const host = decisiveHost(domains, group);
     const wasSafe = old === undefined ? shards.includes(group.id) : decisiveHost(domains, old) === undefined;
     if (host === undefined || !wasSafe) continue;
-    if (orderedPartOf(before) !== orderedPartOf(after) && excused("ordered-placement")) continue;
-    // A drain does not wait until the hosts are known.
-    const mayBeDrain = before.nodes.some((node) =>
-      node.host === undefined && group.acceptors.includes(node.id) && hostOf(domains, node.id) === host
-    ) &&
-      old?.acceptors.some((node) =>
-        !group.acceptors.includes(node)
-      ) &&
-      old.acceptors.every((node) => group.acceptors.includes(node) || undrained.includes(node));
-    if (mayBeDrain && excused("ordered-placement")) continue;
+    // An operator is warned, which needs the stored hosts to show the quorum.
+    const isShown =
+      decisiveHost(Object.fromEntries(after.nodes.map((node) => [node.id, node])), group) !== undefined;
+    if (isShown && orderedPartOf(before) !== orderedPartOf(after) && excused("ordered-placement")) continue;
     const text = circumstances(domains, after, group, old, failed);
     throw new Violation(
       "hosts",

@@ -36,6 +36,7 @@ const acceptMsMax: Millis = 15_000;
 const recoverMsMax: Millis = 20_000;
 /** These rest on which peers one node hears, and not on the configuration. */
 const isUnheard = because("absent-acceptor", "last-copy");
+const needsAcceptor = because("absent-acceptor");
 
 export class Orders {
   /** Those that are neither accepted nor validly refused yet. */
@@ -115,7 +116,11 @@ export class Orders {
       const { code, message } = error;
       world.say(() => `an operator cannot order ${what}: ${message}`);
       if (isUnheard(factsOf(error)) && excused("unheard-acceptor")) {
-        return { kind: "failed", message };
+        // The manual tells the operator to start or remove such a node first.
+        const node = document.nodes.find(({ name }) => name === factsOf(error).subject);
+        const isLost = needsAcceptor(factsOf(error)) && node !== undefined &&
+          world.faults.broken.has(node.id);
+        return { kind: isLost ? "refused" : "failed", message };
       }
       if (code === "bad-request") this.judge(what, error, document, subject);
       else world.errors.judge({ who: `an operator (${what})`, calledAt: given.at }, error);

@@ -87,12 +87,9 @@ export class ShardChanges {
       this.#checkSurvival(before, after, require);
       this.#count(before, after);
     }
-    const undrained = this.#world.plan.orders.flatMap((order) =>
-      order.kind === "drain" && !order.isDrained ? [Number(order.node.slice(1))] : []
-    );
     for (const [at, after] of all.slice(1).entries()) {
       const failed = [...this.#failedAt].flatMap(([node, version]) => version <= after.version ? [node] : []);
-      checkHosts(this.#world.plan.sharding!.domains, all[at]!, after, new Set(failed), undrained);
+      checkHosts(this.#world.plan.sharding!.domains, all[at]!, after, new Set(failed));
     }
   }
 
