@@ -72,6 +72,7 @@ export function withReplaced(
     return withoutGroup(document, first.id);
   }
   const founded = set.map((group) => foundedAgain(onReachable(document, group, incarnations), incarnations));
+  if (!founded.every((group) => group !== null)) return document;
   const foundersOf = (groups: readonly GroupSpec[]): string =>
     groups.map(({ founders }) => `${founders!.acceptors} ${founders!.lives}`).join(";");
   const nextGroup = nextGroupOf(document);
@@ -108,11 +109,14 @@ function onReachable(document: ClusterDocument, group: GroupSpec, incarnations: 
   return weakening(document, group, moved, down) === null ? moved : group;
 }
 
-/** There is nothing to copy, so pending changes of its roles take effect at once. */
-function foundedAgain(group: GroupSpec, incarnations: Incarnations): GroupSpec {
+/** There is nothing to copy, so pending changes of its roles take effect at once. Null if a founder's incarnation is unknown. */
+function foundedAgain(group: GroupSpec, incarnations: Incarnations): GroupSpec | null {
   const { epoch: _epoch, forcedEpoch: _forced, next: _next, restoredAt: _restored, ...rest } = group;
-  const { acceptors, q1, q2 } = group;
-  const lives = acceptors.map((node) => lastKnown(incarnations, node));
+  const { acceptors, q1, q2, founders } = group;
+  const lives = acceptors.map((node) =>
+    lastKnown(incarnations, node) ?? founders!.lives?.[founders!.acceptors.indexOf(node)]
+  );
+  if (!lives.every((life) => life !== undefined)) return null;
   return { ...rest, learners: learnersOf(group), founders: { acceptors, q1, q2, lives } };
 }
 

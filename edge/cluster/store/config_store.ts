@@ -15,7 +15,7 @@ import { setMetaVoters } from "../changes/membership.ts";
 import type { Change } from "../document/change.ts";
 import { type Base, ConfigEntries, type Written } from "./config_entries.ts";
 import { type ClusterDocument, documentKey, initialDocument, type PublicKeys } from "../document/document.ts";
-import type { AskHost } from "../controllers/known_hosts.ts";
+import type { Domains } from "../document/domains.ts";
 import type { FormerRoles } from "../document/former_roles.ts";
 import type { Actor, Facts } from "../rules/rule.ts";
 import { doubtedVoters, withReplies } from "../rules/hosts.ts";
@@ -61,8 +61,8 @@ export interface ConfigStoreOptions {
   readonly view: () => NodeView;
   /** Whether the cluster has etcd clients. Asked only if an operator would split their keys. Default false. */
   readonly usesEtcd?: (options: CallOptions) => Promise<boolean>;
-  /** Default: no node responds. */
-  readonly askHost?: AskHost;
+  /** Null if the node does not respond, which is the default. */
+  readonly askHost?: (node: NodeId) => Promise<Domains | null>;
   /** Whether this node began empty, and has not lost a disk. Default false. */
   readonly isNew?: () => boolean;
   /** Called before a change that finds no document. It may store one, or throw. Otherwise the change starts from the topology. */

@@ -2,13 +2,15 @@
 import { expect, test } from "bun:test";
 import { parseTopology, type Topology } from "../../../core/topology.ts";
 import { addGroup } from "../../../edge/cluster/changes/keys.ts";
+import { removeNode, setGroup } from "../../../edge/cluster/changes/membership.ts";
+import { withGroup } from "../../../edge/cluster/changes/regions/changes.ts";
 import { newGroupSets, withNewGroups, withReplaced } from "../../../edge/cluster/changes/new_groups.ts";
 import { addGroups } from "../../../edge/cluster/changes/spanning.ts";
 import { initialDocument, withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { giveUpGroups } from "../../../edge/cluster/recovery/give_up.ts";
 import { Cluster, type Node, wipe } from "../../harness/cluster.ts";
-import { expectedFailure } from "../../harness/expected_failure.ts";
+import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
@@ -21,11 +23,11 @@ const plain = parseTopology({
   groups: [{ name: "main", acceptors: ["fra-1"], keys: [{}] }],
 });
 
-/** The nodes name their hosts, so that no change has to ask one that is paused. */
+/** Nodes that a policy places name their hosts, so that no change has to ask one that is paused. */
 async function start(topology: Topology): Promise<Cluster> {
   const cluster = await Cluster.start(withMeta(topology), {
     durability: "sync",
-    options: (host) => ({ host }),
+    options: (host) => topology === plain ? {} : { host },
   });
   await cluster.settled();
   await cluster.sleep(500);
@@ -206,12 +208,8 @@ test("groups that are merged are replaced together, and only by other founders",
 });
 
 /** Region `iad` gets a group while iad-3 is down. That one returns with its disk, just after iad-2 has died. */
-async function writeAfterExchange(hasSeenIt: boolean): Promise<void> {
-  await using cluster = await start(
-    parseCluster({ nodes: nodesIn({ fra: 3, iad: 3 }), regions: [{ name: "fra" }] }),
-  );
+async function writeAfterExchange(cluster: Cluster): Promise<void> {
   cluster.kill("iad-3");
-  if (!hasSeenIt) await cluster.restart(cluster.names.filter((name) => name !== "iad-3"));
   await cluster.sleep(3_000);
   await cluster.node("fra-2").admin.addRegion("iad", {});
   await cluster.node("iad-1").kv.put("iad/key", "1");
@@ -224,9 +222,48 @@ async function writeAfterExchange(hasSeenIt: boolean): Promise<void> {
   await cluster.node("iad-1").kv.put("iad/key", "2");
 }
 
-slow.test("a founder that was away votes on its return", () => writeAfterExchange(true));
+const twoRegions = parseCluster({ nodes: nodesIn({ fra: 3, iad: 3 }), regions: [{ name: "fra" }] });
 
-slow.test(
-  "it also does if all other nodes have restarted since they last saw it",
-  expectedFailure("new-group-lacks-a-voter", /iad-3 votes/, () => writeAfterExchange(false)),
-);
+slow.test("a founder that was away votes on its return", async () => {
+  await using cluster = await start(twoRegions);
+  await writeAfterExchange(cluster);
+});
+
+slow.test("a group is not founded on a node whose incarnation is unknown", async () => {
+  await using cluster = await start(twoRegions);
+  cluster.kill("iad-3");
+  await cluster.restart(cluster.names.filter((name) => name !== "iad-3"));
+  await cluster.sleep(3_000);
+  const { admin } = cluster.node("fra-2");
+  expect(await failure(admin.addRegion("iad", {}))).toMatchObject({
+    outcome: "none",
+    facts: { because: { kind: "absent-acceptor", subject: "iad-3", next: "carillon nodes remove iad-3" } },
+  });
+  await cluster.open("iad-3");
+  await cluster.sleep(3_000);
+  await writeAfterExchange(cluster);
+});
+
+test("an away founder is one whose incarnation is known, and no node once all such are removed", () => {
+  const document = initialDocument(withMeta(parseTopology({ nodes: nodesIn({ fra: 4 }) })), {});
+  const foundersWith = (seen: [number, number][], from = document) => {
+    const incarnations = Object.assign(new Map([[1, 7], [2, 7]]), { seen: new Map(seen) });
+    return withGroup(from, { name: "fra", survive: "node" }, incarnations).groups[1]!.founders!;
+  };
+  expect(foundersWith([[4, 9]])).toMatchObject({ acceptors: [1, 2, 4], lives: [7, 7, 9] });
+  expect(() => foundersWith([])).toThrow("nodes remove fra-3");
+  expect(foundersWith([], removeNode("fra-3,fra-4")(document)).lives).not.toContain(0);
+});
+
+test("a new group is founded again only with known incarnations", () => {
+  const marked = withNewGroups(founded, added);
+  const restarted = new Map([[1, 2], [2, 2]]);
+  const replaced = (document: typeof marked) => withReplaced(document, newGroupSets(document)[0]!, restarted);
+  expect(replaced(marked).groups[1]!.founders!.lives).toEqual([2, 2, 1]);
+  const pair = withNewGroups(
+    founded,
+    addGroup("side", { acceptors: ["fra-1", "fra-2"] }, running(1))(founded),
+  );
+  const grown = setGroup("side", { acceptors: founders })(pair);
+  expect(replaced(grown)).toBe(grown);
+});

@@ -30,8 +30,6 @@ export class Samples {
   readonly #prng: Prng;
   /** Groups that have had a coordinator. */
   readonly #begun = new Set<GroupId>();
-  /** As `node/group`, the acceptors that have had their vote. */
-  readonly #voters = new Set<string>();
   readonly #trimmed = new Map<string, Instance>();
   readonly #states = new Map<
     string,
@@ -55,24 +53,9 @@ export class Samples {
     });
   }
 
-  /**
-   * Whether no group still requires all its acceptors. The first ballot does, and so does the first vote of a founder
-   * whose incarnation was unknown when the group was added.
-   */
+  /** Whether no group still requires all its acceptors, as its first ballot does. */
   get founded(): boolean {
-    const { plan, topology, disaster } = this.#world;
-    if (!plan.topology.groups.every(({ id }) => this.#begun.has(id))) return false;
-    // A recovery must cope with such a founder.
-    if (disaster) return true;
-    return !topology.groups.some(({ id, acceptors, founders }) =>
-      founders?.acceptors.some((node, index) =>
-        founders.lives?.[index] === 0 && acceptors.includes(node) && this.#awaitsFirstVote(node, id)
-      )
-    );
-  }
-
-  #awaitsFirstVote(node: NodeId, group: GroupId): boolean {
-    return this.#world.reachable().includes(node) && !this.#voters.has(`${node}/${group}`);
+    return this.#world.plan.topology.groups.every(({ id }) => this.#begun.has(id));
   }
 
   /** Whether all healthy nodes have caught up and hold the same state. */
@@ -160,10 +143,7 @@ export class Samples {
     this.#world.residency.sample(incarnation);
     const services = incarnation.services!;
     const { groups } = incarnation.node!.view();
-    for (const { group, logBallot, voting } of groups) {
-      if (logBallot !== 0) this.#begun.add(group);
-      if (voting) this.#voters.add(`${incarnation.machine.id}/${group}`);
-    }
+    for (const { group, logBallot } of groups) if (logBallot !== 0) this.#begun.add(group);
     const who = `n${incarnation.machine.id} (incarnation ${incarnation.number})`;
     const { waiting, streams, replicas } = services.stats();
     const digests = services.digest();

@@ -1,5 +1,6 @@
 /** Adds, changes and removes the policies of regions. Like all changes, these are safe to repeat. */
 import type { GroupId, NodeId } from "../../../../core/ids.ts";
+import { errorFrom } from "../../../../core/reasons.ts";
 import { covers, normalized as merged, overlapsAny } from "../../../../core/key_ranges.ts";
 import type { GroupSpec } from "../../../../core/topology.ts";
 import { didYouMean } from "../../../util/suggest.ts";
@@ -189,7 +190,7 @@ export function withGroup(
   name: string = policy.name,
 ): ClusterDocument {
   const down = document.nodes.map(({ id }) => id).filter((id) => !incarnations.has(id));
-  const roles = firstRoles(document, policy, down);
+  const roles = firstRoles(document, policy, down, incarnations);
   if (roles.acceptors.length === 0) {
     const whose = isGlobal(policy) ? "the cluster" : `region ${quote(policy.name)}`;
     refuse(`the nodes of ${whose} cannot be reached, or are drained`, "nodes ls", {
@@ -197,8 +198,24 @@ export function withGroup(
     });
   }
   const [acceptors, learners] = [namesOf(document, roles.acceptors), namesOf(document, roles.learners)];
-  const founders = new Map(roles.acceptors.map((node) => [node, lastKnown(incarnations, node)]));
+  const founders = new Map(roles.acceptors.map((node, at) => [
+    node,
+    lastKnown(incarnations, node) ?? refuseUnseen(acceptors[at]!),
+  ]));
   return addGroup(name, { acceptors, learners }, founders)(document);
+}
+
+/** It could not tell on its return whether it has lost votes, and so would need all other acceptors to gain its own. */
+function refuseUnseen(name: string): never {
+  throw errorFrom("joining", {
+    action: "add a group yet",
+    kind: "absent-acceptor",
+    subject: name,
+    text: `the new group needs the vote of ${name}, which this node has not reached since it started. ` +
+      `Start ${name}, or remove it if it is lost`,
+    remark: ". Nothing was changed",
+    next: `carillon nodes remove ${name}`,
+  }, { retryable: true, retryAfterMs: 1_000 });
 }
 
 /**
@@ -209,12 +226,14 @@ function firstRoles(
   document: ClusterDocument,
   policy: Omit<RegionPolicy, "group">,
   down: readonly NodeId[],
+  incarnations: Incarnations,
 ): Roles {
   const plan = (absent: readonly NodeId[]): Roles =>
     planRoles(policy, situationOf(document, noRoles, absent));
   const roles = plan(down);
   if (roles.acceptors.length === 0 || roles.acceptors.length >= nodesPerShard) return roles;
-  return down.map((away) => plan(down.filter((id) => id !== away)))
+  const rank = (id: NodeId): number => lastKnown(incarnations, id) === undefined ? 1 : 0;
+  return down.toSorted((a, b) => rank(a) - rank(b)).map((away) => plan(down.filter((id) => id !== away)))
     .find(({ acceptors }) => acceptors.length === nodesPerShard) ?? roles;
 }
 

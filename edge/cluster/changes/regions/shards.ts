@@ -41,19 +41,20 @@ export const shrinkDelayMs = 60_000;
 
 /** The current incarnation of each reachable node. */
 export interface Incarnations extends ReadonlyMap<NodeId, number> {
-  /** The last ones that were seen of all peers. */
+  /** The last ones that were seen of all peers since this node started. */
   readonly seen?: ReadonlyMap<NodeId, number>;
 }
 
 export function incarnationsIn({ peers, incarnation }: NodeView, self: NodeId): Incarnations {
-  const reachable = peers.filter((peer) => !peer.suspected && peer.incarnation !== 0);
+  const met = peers.filter((peer) => peer.incarnation !== 0);
+  const reachable = met.filter((peer) => !peer.suspected);
   const current = new Map(reachable.map((peer) => [peer.node, peer.incarnation])).set(self, incarnation);
-  return Object.assign(current, { seen: new Map(peers.map((peer) => [peer.node, peer.incarnation])) });
+  return Object.assign(current, { seen: new Map(met.map((peer) => [peer.node, peer.incarnation])) });
 }
 
 /** What a new group names for a founder. One that is away votes on its return if its journal has this incarnation, and otherwise rejoins. */
-export function lastKnown(incarnations: Incarnations, node: NodeId): number {
-  return incarnations.get(node) ?? incarnations.seen?.get(node) ?? 0;
+export function lastKnown(incarnations: Incarnations, node: NodeId): number | undefined {
+  return incarnations.get(node) ?? incarnations.seen?.get(node);
 }
 
 /** The next step of creating, emptying or removing a shard, or the same object. */
