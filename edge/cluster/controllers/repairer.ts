@@ -13,7 +13,7 @@ import { replicaShortage } from "../../../services/call/memory/replica_room.ts";
 import { lackText, type Shortage } from "../../../services/call/memory/move_room.ts";
 import { setMetaVoters } from "../changes/membership.ts";
 import type { ConfigStore } from "../store/config_store.ts";
-import { type ClusterDocument, withGroupReplaced } from "../document/document.ts";
+import { type ClusterDocument, type ClusterNode, withGroupReplaced } from "../document/document.ts";
 import { repairedVoters, silentIn } from "../document/placement.ts";
 import { canVote, namesOf } from "../document/refusals.ts";
 import { isGlobal, policyOf, replaceAfterMsOf } from "../document/policy.ts";
@@ -63,7 +63,7 @@ interface Silence {
 
 export class Repairer {
   readonly #options: RepairerOptions;
-  /** By group, for as long as this node has coordinated it. */
+  /** By group. Every voter counts, so that an election postpones no repair. */
   #silences = new Map<GroupId, ReadonlyMap<NodeId, Silence>>();
   /** The time that each node on probation has left. */
   readonly #probation = new Map<NodeId, number>();
@@ -129,20 +129,21 @@ export class Repairer {
       if ((backoff.leftMs -= sampleMs) <= 0) this.#backoffs.delete(id);
     }
     this.#backOff(document);
-    const led = silent.length === 0 && view.sick === undefined
-      ? []
-      : view.groups.filter(({ coordinates }) => coordinates !== 0);
-    this.#silences = new Map(led.map(({ group }) => [
+    const watched = silent.length === 0 && view.sick === undefined ? [] : view.groups;
+    const led = watched.filter(({ coordinates }) => coordinates !== 0);
+    this.#silences = new Map(watched.map(({ group, coordinator }) => [
       group,
       new Map(silent.map(({ node, lastSeenAt }) => {
         const before = this.#silences.get(group)?.get(node);
+        // Without a coordinator, this node may be the one that is cut off.
+        const addedMs = coordinator === 0 ? 0 : sampleMs;
         // A node that was heard between two samples begins again.
-        return [node, { lastSeenAt, ms: before?.lastSeenAt === lastSeenAt ? before.ms + sampleMs : 0 }];
+        return [node, { lastSeenAt, ms: before?.lastSeenAt === lastSeenAt ? before.ms + addedMs : 0 }];
       })),
     ]));
     // After an outage, the first nodes to return must not get the roles of those that are about to.
-    for (const [group, silences] of this.#silences) {
-      for (const [node, { ms }] of silences) {
+    for (const { group } of led) {
+      for (const [node, { ms }] of this.#silences.get(group)!) {
         const waitMs = waitMsOf(document, group, node) ?? Infinity;
         if (ms >= waitMs) this.#avoid(node, Math.min(waitMs, probationMs));
       }
@@ -167,6 +168,7 @@ export class Repairer {
     this.#version = document.version;
     for (const { group, node } of this.#strained) {
       if (!demoted(group, groupIn(document, group.id) ?? group).includes(node)) continue;
+      if (this.#isDead(document, group.id, node, 1)) continue;
       const count = (this.#backoffs.get(group.id)?.count ?? 0) + 1;
       this.#backoffs.set(group.id, { count, leftMs: backoffMs });
       // Without its role, the node may look healthy.
@@ -296,10 +298,15 @@ export class Repairer {
   /** The view without the symptoms of nodes that have been silent for long. A node that dies while sick never loses them. */
   #viewFor(document: ClusterDocument, id: GroupId): HealthView {
     const view = this.#options.view();
-    const isGone = (node: NodeId): boolean =>
-      (this.#silences.get(id)?.get(node)?.ms ?? 0) >=
-        backoffFactor * (waitMsOf(document, id, node) ?? Infinity);
-    return { ...view, sick: view.sick?.filter(({ node }) => !isGone(node)) ?? [] };
+    const sick = view.sick?.filter(({ node }) => !this.#isDead(document, id, node, backoffFactor));
+    return { ...view, sick: sick ?? [] };
+  }
+
+  /** Whether the node has been silent for this many of the group's waits, even if it is never replaced. */
+  #isDead(document: ClusterDocument, group: GroupId, member: NodeId, waits: number): boolean {
+    const node = document.nodes.find(({ id }) => id === member);
+    const waitMs = node && policyWaitMsOf(document, group, node);
+    return (this.#silences.get(group)?.get(member)?.ms ?? 0) >= waits * (waitMs ?? Infinity);
   }
 
   /** Returns the same document unless this node should repair the group now. */
@@ -440,10 +447,15 @@ export function hasRepairs({ regions = [] }: ClusterDocument): boolean {
   return regions.some((policy) => replaceAfterMsOf(policy) !== null);
 }
 
-/** Null if the member is never replaced. Global data and the configuration follow the policy of the member's region. */
+/** Null if the member is never replaced. */
 function waitMsOf(document: ClusterDocument, group: GroupId, member: NodeId): number | null {
   const node = document.nodes.find(({ id }) => id === member);
   if (node === undefined || node.isDrained || !canVote(node)) return null;
+  return policyWaitMsOf(document, group, node);
+}
+
+/** Global data and the configuration follow the policy of the member's region. */
+function policyWaitMsOf(document: ClusterDocument, group: GroupId, node: ClusterNode): number | null {
   const own = policyOf(document, group);
   const policy = group === metaId || own !== undefined && isGlobal(own)
     ? document.regions?.find(({ name }) => name === node.region)

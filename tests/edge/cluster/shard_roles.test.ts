@@ -423,6 +423,7 @@ describe("a shard's coordinator", () => {
     const state = {
       document: start,
       coordinates: 1,
+      coordinator: 1,
       down: [] as number[],
       lastSeenAt: 0,
       sick: [] as Sickness[],
@@ -433,7 +434,7 @@ describe("a shard's coordinator", () => {
         groups: [{
           group: 1,
           coordinates: state.coordinates,
-          coordinator: 1,
+          coordinator: state.coordinator,
           acceptors: [1],
           epoch: epochOf(0),
         }],
@@ -470,13 +471,20 @@ describe("a shard's coordinator", () => {
   }
   const four = sharded("a1@x b1@y c1@z d1@y", { replaceAfterMs: 60_000 });
 
-  test("waits again when it has just taken over, or has heard the member", async () => {
+  test("counts the silence from before its election, except while it was cut off itself", async () => {
+    const { state, after } = keeperOf(four);
+    [state.down, state.coordinates, state.coordinator] = [[2], 0, 3];
+    await after(50);
+    state.coordinator = 0;
+    await after(100);
+    [state.coordinates, state.coordinator] = [2, 1];
+    expect(await after(10)).toBe("a1 b1 c1");
+    expect(await after(2)).toBe("a1 c1 d1");
+  });
+
+  test("waits again when it has heard the member", async () => {
     const { state, after } = keeperOf(four);
     state.down = [2];
-    await after(50);
-    state.coordinates = 0;
-    await after(2);
-    state.coordinates = 2;
     expect(await after(50)).toBe("a1 b1 c1");
     state.lastSeenAt++;
     expect(await after(60)).toBe("a1 b1 c1");
@@ -535,6 +543,23 @@ describe("a shard's coordinator", () => {
     [state.coordinates, state.sick] = [0, [slowNode(2, 60_000)]];
     await after(2);
     [state.coordinates, state.document, state.sick] = [1, healed(state.document, [2]), [slowNode(4, 60_000)]];
+    expect(await after(2)).toBe("a1 c1 d1");
+  });
+
+  test("waits no longer after it has replaced a member that died while slow", async () => {
+    const { state, after } = keeperOf(sharded("a1 b1 c1 d1 e1", { replaceAfterMs: 60_000 }));
+    [state.down, state.sick] = [[2], [slowNode(2, 10_000)]];
+    expect(await after(62)).toBe("a1 c1 d1");
+    [state.document, state.sick] = [copied(state.document), [slowNode(4, 60_000)]];
+    expect(await after(2)).toBe("a1 c1 e1");
+  });
+
+  test("does not take the last symptom of a dead, drained node for overload", async () => {
+    const start = sharded("a1 b1 c1 d1 e1", { replaceAfterMs: 60_000 });
+    const { state, after } = keeperOf(drainNode("e1", true)(start));
+    [state.down, state.sick] = [[5], [slowNode(5, 10_000)]];
+    await after(242);
+    state.sick.push(slowNode(2, 60_000));
     expect(await after(2)).toBe("a1 c1 d1");
   });
 
