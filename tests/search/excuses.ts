@@ -250,7 +250,9 @@ export const excuses = {
   "unconfirmed-time": {
     covers:
       "While a node stays broken, an expiry time may be off by the error of a clock whose node cannot confirm the time.",
-    finding: "unconfirmed-clock-shifts-expiry",
+    page: "operating/clocks.md",
+    sentence:
+      "Until the time is confirmed, a node reports dates such as `expiresAtMs` by its own wall clock.",
   },
   "trimmed-unvoted-copy": {
     covers:
@@ -283,7 +285,8 @@ export const excuses = {
   "not-voting-yet": {
     covers:
       "No node fails for good while another, which is new or has lost data, needs all acceptors to gain its vote.",
-    finding: "new-group-lacks-a-voter",
+    page: "operating/troubleshooting.md",
+    sentence: "The node has a new disk, or had a damaged journal. Start all other acceptors of the group",
   },
   "loss-beside-write-loss": {
     covers: "No node loses synced data in a plan in which several lose their unsynced writes.",
@@ -313,8 +316,9 @@ export const excuses = {
   },
   "ordered-placement": {
     covers:
-      "One host may get a quorum in the version in which an operator changes the members or a policy, or gives up a group.",
-    finding: "change-ignores-unknown-hosts",
+      "One host may get a quorum in the version in which an operator changes the members or a policy, or gives up a group, if the stored hosts show that.",
+    page: "design/placement.md",
+    sentence: "instead, because shrinking a cluster is legitimate.",
   },
   "recorded-work": {
     covers:
@@ -325,7 +329,7 @@ export const excuses = {
   },
   "unheard-acceptor": {
     covers:
-      "A node may refuse a change because it does not hear a peer that the change needs, until 15 s after healing.",
+      "A node may refuse a change because it does not hear a peer that the change needs, until 15 s after healing, or for good if that peer stays broken.",
     page: "operating/cluster-changes.md",
     sentence: "a new group whose name is taken, or whose acceptors are not all reachable",
   },

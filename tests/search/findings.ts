@@ -6,27 +6,11 @@ import type { Finding } from "./finding.ts";
 
 /** Calls, storage, recoveries and changes of the cluster. */
 const cluster: readonly Finding[] = [{
-  name: "disk-fills-before-reserve",
-  summary:
-    "A new node creates its reserve a second after its start. If its journal has taken nearly the whole disk by then, it stays full after the data is deleted: the peers' checkpoint, with its history, is larger than the data files that it would replace. In a trial in which the peers dropped more history, the node installed it, but its journal did not shrink. Seen in one of about 1 000 simulated runs, with a disk of eight segments.",
-  harm: "lasting",
-  evidence: { kind: "test", file: "tests/edge/node/left_behind.long.test.ts" },
-}, {
   name: "full-node-times-out-begun-requests",
   summary:
     "A request that a node has begun just before a full disk leaves it behind waits for its timeout. Only later requests are forwarded or refused.",
   harm: "transient",
   evidence: { kind: "code", file: "tests/chaos/full_disk.long.test.ts", quote: "n3 stays left behind" },
-}, {
-  name: "full-node-deletes-state-too-early",
-  summary:
-    "A node that a full disk has left behind may delete its state for a smaller checkpoint that it cannot install. `onNoRoom` also considers one whose installation has failed, and does not spare a diverged replica. `makeRoomFor` checks only the first 16 missing files with the peers. The peers have a quorum, and the node installs a later checkpoint, but has no copy meanwhile. A diverged replica may be the last copy of some writes, and no test covers the checks that spare it in `makeRoomFor`. Found by reading.",
-  harm: "lost data",
-  evidence: {
-    kind: "code",
-    file: "edge/storage/checkpoints/full_disk_recovery.ts",
-    quote: "await this.#discard(tracked, own)",
-  },
 }, {
   name: "former-replica-stores-new-values",
   summary:
@@ -46,52 +30,11 @@ const cluster: readonly Finding[] = [{
   harm: "wrong answer",
   evidence: { kind: "code", file: "services/kv/renewed.ts", quote: "const step = this.#round?.next();" },
 }, {
-  name: "unconfirmed-clock-shifts-expiry",
-  summary:
-    "A node does not store its shift, but derives it from its wall clock at each start. Until enough clocks agree to confirm the time, it reports dates such as `expiresAtMs` with that clock's error. Its peers' clocks are no cure: one that is an hour ahead looks like a right one after an hour's downtime.",
-  harm: "wrong answer",
-  evidence: {
-    kind: "seed",
-    cause: { file: "core/timekeeper.ts", quote: "clockAheadMicros / 4) - wall" },
-    test: "tests/world/clocks.test.ts",
-    oracle: "durations",
-    message: /reports an expiry that is off by .*, the error of an unconfirmed clock/,
-    counted: ["features: wrong-clocks", "permanent faults: early death"],
-    seen: {
-      commit: "2355c9fc",
-      target: { simulator: "world" },
-      seed: 415169552,
-      message: "n2 reports an expiry that is off by 3600054.391764237 ms, the error of an unconfirmed clock",
-    },
-  },
-}, {
   name: "trimmed-copy-blocks-group",
   summary:
     "A replica decides an unvoted command of 0.1.x from its copy in each other group's log, and core/group/legacy/tracker.ts waits for that copy. Those groups trim without waiting for the replica. If no replica of its group has recorded the outcome by then, as after a power loss during the upgrade, the group stays blocked. A fix needs a stored outcome.",
   harm: "lasting",
   evidence: { kind: "test", file: "tests/world/check/trimmed_copies.test.ts" },
-}, {
-  name: "own-trim-outruns-transfer",
-  summary:
-    "While a running node installs a peer's checkpoint, it keeps trimming its own log of that group as the others' checkpoints allow. If the trim passes the checkpoint first, the replica needs another one. That can repeat for as long as writes continue, and a key move that this node drives waits too. Seen in a simulated run that retains no log, and not yet covered by a test. By default, the group must order 8 192 entries or 32 MiB during each transfer.",
-  harm: "lasting",
-  evidence: {
-    kind: "code",
-    file: "edge/storage/checkpoints/restorer.ts",
-    quote: "tracked.isInstalling = true;",
-  },
-}, {
-  name: "change-ignores-unknown-hosts",
-  summary:
-    "An operator's drain or change of policy is planned with the hosts that nodes have announced so far, and `located` in edge/cluster/document/domains.ts counts an unknown host as a separate one. The change can then give one host a quorum. Only automatic changes ask such nodes first.",
-  harm: "lasting",
-  evidence: { kind: "test", file: "tests/edge/cluster/unknown_hosts.test.ts" },
-}, {
-  name: "new-group-lacks-a-voter",
-  summary:
-    "Incarnations are not stored. If a group is added while a founder is down, and the other nodes have restarted since they saw it, edge/cluster/changes/regions/shards.ts records its incarnation as 0. That founder must then rejoin before it votes. If a second one dies first, the group has no quorum.",
-  harm: "lasting",
-  evidence: { kind: "test", file: "tests/edge/cluster/new_groups.test.ts" },
 }, {
   name: "diverged-node-blocks-ring",
   summary:
@@ -127,16 +70,6 @@ const cluster: readonly Finding[] = [{
     kind: "code",
     file: "edge/storage/checkpoints/restorer.ts",
     quote: "own && !this.#started && tracked.members.length > 1",
-  },
-}, {
-  name: "dead-node-stays-sick",
-  summary:
-    "A node that died while sick lengthens the wait for the group's next repair, and counts as overload if it is drained. Symptoms lapse only in the repairer, not in `MemberHealth`. Found by reading.",
-  harm: "transient",
-  evidence: {
-    kind: "code",
-    file: "edge/cluster/controllers/repairer.ts",
-    quote: "A node that dies while sick never loses them",
   },
 }, {
   name: "read-restarts-after-transfer",
@@ -190,22 +123,6 @@ const cluster: readonly Finding[] = [{
   harm: "usability",
   evidence: { kind: "code", file: "edge/client/token.ts", quote: "if (token === refused) throw error;" },
 }, {
-  name: "etcd-port-aborts-deno",
-  summary:
-    "On Deno, an etcd client that sends GOAWAY with open streams may abort the node's process. Deno's `node:http2` has that defect. Unconfirmed on this port: 400 connections did not reproduce it.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "edge/runtime/serve_rpc.ts", quote: 'server.http2.on("session"' },
-}, {
-  name: "election-delays-repair",
-  summary:
-    "A new coordinator counts a dead member's silence from zero, so each election postpones the repair. Found by reading.",
-  harm: "transient",
-  evidence: {
-    kind: "code",
-    file: "edge/cluster/controllers/repairer.ts",
-    quote: "for as long as this node has coordinated it",
-  },
-}, {
   name: "get-many-overloads-small-node",
   summary:
     "With `backOff: false`, a node of 256 MiB refuses a `getMany` of 1 000 keys. Seen in an earlier release, and unconfirmed since. All gets still start at once.",
@@ -235,16 +152,6 @@ const cluster: readonly Finding[] = [{
   harm: "wrong data",
   evidence: { kind: "code", file: "edge/cluster/controllers/new_logs.ts", quote: "const freshMicros" },
 }, {
-  name: "far-position-is-dropped",
-  summary:
-    "A region that restarts while it is cut off can have timestamps over 10 s behind. It takes a session's token for that of another cluster, and orders the write before those that the session has seen. A client that reaches only such nodes drops its position likewise. Reproduced with a session, after a downtime of 80 s.",
-  harm: "wrong answer",
-  evidence: {
-    kind: "code",
-    file: "services/call/ordering/client_order.ts",
-    quote: "> foreignAheadMs * 1_000",
-  },
-}, {
   name: "leap-delays-opened-job",
   summary:
     "A leap extends a job's due time if that is after its beginning. A due job that a take has opened but not handed out, or an open one that `runJob` has hastened, records no exact beginning. If another node's timestamps were ahead, it can be late by one leap. Found by reading.",
@@ -253,9 +160,13 @@ const cluster: readonly Finding[] = [{
 }, {
   name: "leap-delivers-job-early",
   summary:
-    "After all clocks leap ahead, a delayed or leased job is delivered early if the coordinator fails, or takes over 2 s to order the extension. Found by reading.",
+    "Leaps are not logged. So a delayed or leased job is delivered early if every replica that saw a leap fails or is cut off before it has extended the job, or if a follower takes it before noticing a leap of under 10 s. Found by reading.",
   harm: "wrong answer",
-  evidence: { kind: "code", file: "services/queue/postponement.ts", quote: "const holdMs" },
+  evidence: {
+    kind: "code",
+    file: "services/queue/postponement.ts",
+    quote: "if (replica.applied.major >= major) return;",
+  },
 }, {
   name: "stalled-clients-delay-large-items",
   summary:
