@@ -192,8 +192,8 @@ export class Erasure {
     await this.#until(() => this.#rounds.length <= roundsMax);
     this.#ledger.collect();
     round.isOpen = false;
-    const { asked, backlogs, inherited } = this.#ledger;
-    const purges = Array.from(backlogs, ([group, { applied }]) => [group, applied.purge] as const);
+    const { asked } = this.#ledger;
+    const onErased = this.#ledger.erasing();
     const parts = round.parts = await this.#take(round);
     if (round.reason !== "forced") {
       if (parts.every(({ keys }) => keys === null)) return false;
@@ -219,7 +219,7 @@ export class Erasure {
     else {for (const [group, upTo] of asked) {
         this.#journals.set(group, Math.max(upTo, this.#journals.get(group) ?? 0));
       }}
-    if (isComplete) { for (const [group, upTo] of [...purges, ...asked]) inherited.noteErased(group, upTo); }
+    if (isComplete) onErased();
     return isComplete && ![...this.#ledger.backlogs.values()].some(({ hasCopies }) => hasCopies);
   }
 

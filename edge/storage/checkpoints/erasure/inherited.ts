@@ -1,41 +1,66 @@
 /**
- * Which purges the files that a node has started with may predate. It tells a disk that has returned with purged values from a
+ * Which purges the files of an earlier process or replica may predate. It tells a disk that has returned with purged values from a
  * node that only repeats an erasure as a precaution (docs/design/store.md#knowing-that-it-is-complete).
  */
 import type { GroupId } from "../../../../core/ids.ts";
 import { type KeyRange, overlap } from "../../../../services/machines/keys.ts";
 
 /**
- * A backlog's ranges may be there for a peer's checkpoint, or for a later purge. They are no sign of values from a purge up to the
+ * A backlog's range may be there for a peer's checkpoint, or for a later purge. It is no sign of values from a purge up to the
  * major `through`, if its receipt is at most the position `receipts` of the configuration group.
  */
-export type Settled = { readonly through: number; readonly receipts: string };
-type Inherited = Readonly<{ through: number; unerased: readonly KeyRange[]; settled: Settled | undefined }>;
+type Settled = { readonly through: number; readonly receipts: string };
+
+/** One group's files. `through` is the major of the last purge that is erased, except for `unerased`. */
+export interface Inherited {
+  through: number;
+  unerased: readonly (KeyRange & { readonly settled?: Settled })[];
+}
 
 export class InheritedFiles {
-  /** For each group that had data at the start: the major of the last purge that is erased, except for `unerased`. */
-  readonly #groups = new Map<GroupId, Inherited>();
+  /** The groups that had data at the start, or whose replica this process has dropped. */
+  readonly groups = new Map<GroupId, Inherited>();
 
-  add(group: GroupId, through: number, unerased: readonly KeyRange[], settled?: Settled): void {
-    this.#groups.set(group, { through, unerased, settled });
+  add(group: GroupId, files: Inherited): void {
+    this.groups.set(group, files);
   }
 
-  /** An erasure of this process has covered the group's purges up to this major. */
-  noteErased(group: GroupId, through: number): void {
-    const known = this.#groups.get(group);
-    if (known !== undefined) this.add(group, Math.max(through, known.through), []);
+  /**
+   * What a successor inherits from a replica with these purged ranges in its backlog. `applied` does not cover the files that
+   * the replica has itself inherited, which may be an old snapshot of the volume.
+   */
+  leftBy(group: GroupId, purged: readonly KeyRange[], applied: Settled): Inherited {
+    const { through = applied.through, unerased = [] } = this.groups.get(group) ?? {};
+    const settled = { ...applied, through };
+    const known = new Set(unerased.map(nameOf));
+    const added = purged.filter((one) => !known.has(nameOf(one))).map((one) => ({ ...one, settled }));
+    return { through: Math.max(through, applied.through), unerased: [...unerased, ...added] };
   }
 
-  /** What the next process may rely on. `applied` does not cover inherited files, which may be an old snapshot of the volume. */
-  settled(group: GroupId, applied: Settled): Settled | undefined {
-    const { through = applied.through, unerased = [], settled } = this.#groups.get(group) ?? {};
-    return unerased.length > 0 ? settled : { ...applied, through };
+  /**
+   * Call this when an erasure begins that covers the groups' purges up to these majors. Call the result when it is complete, with
+   * the groups that the node still has.
+   */
+  erasing(majors: readonly (readonly [GroupId, number])[]): (kept: readonly GroupId[]) => void {
+    const covered = [...this.groups];
+    return (kept) => {
+      for (const [group, files] of covered) {
+        for (const [one, major] of majors) if (one === group) files.through = Math.max(files.through, major);
+        files.unerased = [];
+        if (!kept.includes(group) && this.groups.get(group) === files) this.groups.delete(group);
+      }
+    };
   }
 
   mayHave(group: GroupId, major: number, query: KeyRange & { readonly receipt?: string }): boolean {
-    const { through = Infinity, unerased = [], settled } = this.#groups.get(group) ?? {};
-    const isSettled = settled !== undefined && query.receipt !== undefined &&
+    const { through = Infinity, unerased = [] } = this.groups.get(group) ?? {};
+    const isSettled = (settled: Settled | undefined): boolean =>
+      settled !== undefined && query.receipt !== undefined &&
       major <= settled.through && query.receipt <= settled.receipts;
-    return through < major || !isSettled && unerased.some((one) => overlap(one, query));
+    return through < major || unerased.some((one) => overlap(one, query) && !isSettled(one.settled));
   }
+}
+
+function nameOf({ from, to }: KeyRange): string {
+  return JSON.stringify([from, to]);
 }

@@ -16,7 +16,7 @@ import { Backlog, type StoredBacklog } from "../backlog.ts";
 import type { Checkpointing } from "../checkpointing.ts";
 import { LogBacklog, type StoredLogBacklog } from "../log_backlog.ts";
 import type { TrackedReplica } from "../tracked.ts";
-import { InheritedFiles, type Settled } from "./inherited.ts";
+import { type Inherited, InheritedFiles } from "./inherited.ts";
 
 export type MovingMachines = Pick<Replicas, "kvs" | "logs" | "logMoves">;
 export type ErasureAdvisory = AdvisoryOn<"erase" | "erasing">;
@@ -51,7 +51,9 @@ interface Facts {
   readonly isForced?: boolean;
   /** For how long the oldest erasure has been running, in all incarnations. */
   readonly ageMs?: number;
-  readonly backlogs?: Readonly<Record<GroupId, StoredBacklog & { readonly settled?: Settled }>>;
+  readonly backlogs?: Readonly<Record<GroupId, StoredBacklog>>;
+  /** Also for groups without a backlog. Releases before 0.6.0 omit it. */
+  readonly inherited?: Readonly<Record<GroupId, Inherited>>;
   /** Releases before 0.4.0 omit it, and have left the records of deleted and trimmed logs behind. */
   readonly logs?: Readonly<Record<GroupId, StoredLogBacklog>>;
   readonly owed?: readonly (readonly [GroupId, number])[];
@@ -76,6 +78,8 @@ export class ErasureLedger {
   readonly #begin: Begin;
   /** The counters of each replica at the last poll. */
   readonly #seen = new WeakMap<TrackedReplica, { installed: number; keys: number }>();
+  /** The major of the last purge that each backlog accounts for. Its replica may have applied later ones since the last poll. */
+  readonly #collected = new WeakMap<Backlog, number>();
   /** Where this node has left each group. An erasure has begun for that, and is saved together with it. */
   #left = new Map<GroupId, Instance>();
   #recent: (() => boolean)[] = [];
@@ -104,7 +108,7 @@ export class ErasureLedger {
   async open(): Promise<void> {
     const { node: { disk }, crc32 } = this.#options;
     if (disk === null) return;
-    const stored = this.#options.node.view().groups.filter(({ last }) => last > 0).map(({ group }) => group);
+    const stored = this.#stored;
     const facts: Facts | null = (await disk.list()).includes(file)
       ? readCheckedText(await disk.read(file, 0, await disk.size(file)), crc32) ?? { isDue: true }
       : null;
@@ -116,10 +120,13 @@ export class ErasureLedger {
     this.ageMs = facts?.ageMs ?? 0;
     this.#follow();
     for (const group of stored) {
-      const { purge = 0, ranges = [], settled } = facts?.backlogs?.[group] ?? {};
-      const unerased = ranges.filter(([, , cause]) => cause === "purged").map(([from, to]) => ({ from, to }));
-      const through = facts?.logs === undefined ? 0 : Math.max(purge, this.#asked.get(group) ?? 0);
-      this.inherited.add(group, through, unerased, settled);
+      const { purge = 0, ranges = [] } = facts?.backlogs?.[group] ?? {};
+      const { through = purge, unerased = purgedIn(ranges) } = facts?.inherited?.[group] ?? {};
+      const asked = this.#asked.get(group) ?? 0;
+      this.inherited.add(group, {
+        through: facts?.logs === undefined ? 0 : Math.max(through, asked),
+        unerased,
+      });
     }
     for (const [group, backlog] of this.backlogs) {
       const { machine } = backlog;
@@ -143,6 +150,18 @@ export class ErasureLedger {
       if (!backlog.isEmpty) this.#begin(facts?.isDue === false ? "maybe" : "due");
     }
     if (facts?.isForced ?? facts?.isDue) this.#begin("forced");
+  }
+
+  /** The groups whose log this node has. */
+  get #stored(): GroupId[] {
+    return this.#options.node.view().groups.filter(({ last }) => last > 0).map(({ group }) => group);
+  }
+
+  /** Call this when an erasure takes its ranges, and the result when it is complete. */
+  erasing(): () => void {
+    const purges = Array.from(this.backlogs, ([group, { applied }]) => [group, applied.purge] as const);
+    const onErased = this.inherited.erasing([...purges, ...this.#asked]);
+    return () => onErased([...this.#stored, ...this.backlogs.keys()]);
   }
 
   /** Begins an erasure if there may be something new to erase. */
@@ -180,6 +199,7 @@ export class ErasureLedger {
     backlog.logs.collect((key) => kv.machine.moves.hasLeft(key));
     if (backlog.logs.isDue) this.#begin("forced", true);
     for (const range of added) backlog.add(range);
+    this.#collected.set(backlog, backlog.applied.purge);
     if (!backlog.isEmpty && (isInstalled || added.length > 0 || kv.machine.departures > seen.keys)) {
       this.#begin(added.some(({ cause }) => cause === "purged") ? "due" : "maybe");
       const moved = added.filter(({ cause }) => cause === "moved").slice(-recentMax);
@@ -197,15 +217,22 @@ export class ErasureLedger {
 
   /** Keeps one backlog for each store of this node. */
   #follow(): void {
-    const { topology, machines: { kvs, logs, logMoves } } = this.#options;
-    for (const [group, { machine }] of this.backlogs) {
-      if (kvs.get(group)?.machine !== machine) this.backlogs.delete(group);
+    const { topology, node, machines: { kvs, logs, logMoves } } = this.#options;
+    for (const [group, backlog] of this.backlogs) {
+      if (kvs.get(group)?.machine === backlog.machine) continue;
+      if (node.disk !== null) this.inherited.add(group, this.#leftBy(group, backlog));
+      this.backlogs.delete(group);
     }
     for (const [group, { machine }] of kvs) {
       if (this.backlogs.has(group)) continue;
       const ofLogs = new LogBacklog(topology, group, logs.get(group)?.machine, logMoves.get(group)?.machine);
       this.backlogs.set(group, new Backlog(topology, group, machine, ofLogs));
     }
+  }
+
+  #leftBy(group: GroupId, backlog: Backlog): Inherited {
+    const applied = { through: this.#collected.get(backlog) ?? 0, receipts: this.#receipts };
+    return this.inherited.leftBy(group, purgedIn(backlog.stored().ranges), applied);
   }
 
   /** The group's acceptors must erase what it has ordered so far, because of these ranges. */
@@ -295,7 +322,9 @@ export class ErasureLedger {
       const all = [...this.backlogs].map(([group, backlog]) => ({ group, backlog, ...backlog.applied }))
         .filter(({ backlog, move, purge }) => move + purge > 0 || backlog.isChanged || !backlog.isEmpty);
       const ofLogs = [...this.backlogs].map(([group, { logs }]) => [group, logs] as const);
-      const summary = JSON.stringify(facts) +
+      const former = [...this.inherited.groups]
+        .filter(([group, { through }]) => through > 0 && !this.backlogs.has(group));
+      const summary = JSON.stringify(facts) + former.map((one) => JSON.stringify(one)).join("") +
         all.map(({ group, move, purge }) => [group, move, purge]).join(" ") +
         ofLogs.map(([group, { batch, machine }]) =>
           batch > 0 || machine?.tombstones ? ` ${group}:${batch}` : ""
@@ -304,15 +333,17 @@ export class ErasureLedger {
         [...this.backlogs.values()].some(({ isChanged, logs }) => isChanged || logs.isChanged);
       if (summary === this.#summary && !isChanged) return true;
       this.#summary = null;
-      const receipts = this.#savedReceipts = this.#receipts;
-      const backlogs = Object.fromEntries(all.map(({ group, backlog, purge: through }) => {
-        const settled = backlog.isEmpty ? undefined : this.inherited.settled(group, { through, receipts });
-        return [group, { ...backlog.stored(), settled }];
-      }));
+      this.#savedReceipts = this.#receipts;
+      const backlogs = Object.fromEntries(all.map(({ group, backlog }) => [group, backlog.stored()]));
+      const own = Array.from(
+        this.backlogs,
+        ([group, backlog]) => [group, this.#leftBy(group, backlog)] as const,
+      );
+      const inherited = Object.fromEntries([...former, ...own.filter(([, { through }]) => through > 0)]);
       const logs = Object.fromEntries(ofLogs.map(([group, backlog]) => [group, backlog.stored()]));
       await disk.replace(
         file,
-        checkedText({ version, ...facts, backlogs, ...ofLogs.length > 0 && { logs } }, crc32),
+        checkedText({ version, ...facts, backlogs, inherited, ...ofLogs.length > 0 && { logs } }, crc32),
       );
       this.#summary = summary;
       return true;
@@ -325,4 +356,8 @@ export class ErasureLedger {
   #facts(erasures: Pick<Facts, "isDue" | "isForced">): Facts {
     return { ...erasures, owed: [...this.#owed], asked: [...this.#asked], left: [...this.#left] };
   }
+}
+
+function purgedIn(ranges: StoredBacklog["ranges"]): KeyRange[] {
+  return ranges.filter(([, , cause]) => cause === "purged").map(([from, to]) => ({ from, to }));
 }

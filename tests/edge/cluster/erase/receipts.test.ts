@@ -95,6 +95,24 @@ slow.test.each([
   }
 });
 
+slow.test("a node that restarts during one erasure still stores the receipt of another", async () => {
+  const checkpoints = { ...hurried()().checkpoints, eraseAfterMs: 30_000 };
+  await using cluster = await start({ fra: 3 }, { ...options, options: hurried({ checkpoints }) });
+  const db = cluster.node(1);
+  await fill(db, prefix, 3, secret);
+  const id = (await db.erase(prefix)).erasure!;
+  await cluster.sleep(90_000);
+  await db.kv.purge({ prefix: "tenant/5/" });
+  await cluster.sleep(1_000);
+  await cluster.restart([3]);
+  expect((await db.erasure(id, { waitMs: 10_000 })).complete).toBe(true);
+  await db.kv.purge({ prefix });
+  await cluster.sleep(3_000);
+  await cluster.restart([3]);
+  expect(pendingAt(cluster, "fra-3")).not.toBeNull();
+  expect((await db.erasure(id)).remaining).toEqual([]);
+});
+
 const hasNotedPurge = (cluster: Cluster) =>
   Boolean(new Map(filesAt(cluster, "fra-3")).get("erasure")?.includes(prefix));
 
