@@ -15,9 +15,9 @@ export interface StateMachineOptions {
 /** A service whose state is split into partitions. Each partition has any number of replicas, in any processes. */
 export interface StateMachine<Command = unknown, Result = unknown> {
   /**
-   * Starts a replica of a partition, and creates the partition's logs if they are missing. Resolves once the state is
-   * loaded, or the replica has become a standby for a higher version. The replica then catches up, and applies commands
-   * until it is stopped. Each replica needs a new `machine`.
+   * Starts a replica of a partition, and creates the partition's logs if they are missing and were not erased. Resolves
+   * once the state is loaded, or the replica has become a standby for a higher version. The replica then catches up, and
+   * applies commands until it is stopped. Each replica needs a new `machine`.
    */
   serve<Item = unknown>(
     partition: string,

@@ -2,6 +2,7 @@
  * The store, logs and transactions that callers get: they work whether or not this node has the data. The methods that
  * are written here gather from several groups, or consist of other calls. All others go to the dispatcher.
  */
+import { CarillonError, restated } from "../../core/errors.ts";
 import { formatPosition } from "../../core/position.ts";
 import type * as api from "../api.ts";
 import { clusterValueBytesMax } from "../limits.ts";
@@ -10,6 +11,7 @@ import { Gate, gateOf } from "../call/gate.ts";
 import { Partitions, partitionsOf } from "../call/partitions.ts";
 import { passedByAll } from "../call/ordering/strict.ts";
 import { tightened } from "../call/arguments/strict_read.ts";
+import { commandsSuffix, erasedPartitionsPrefix, hashedKey } from "../erasure/hashed_keys.ts";
 import { asOf, positionAt } from "../kv/as_of.ts";
 import { deleteRange } from "./gather/delete_range.ts";
 import { KvEntry } from "../kv/entry.ts";
@@ -214,6 +216,19 @@ class DispatchedLog extends InvokedLog {
 
   consumer(name: string): api.Consumer {
     return new DispatchedConsumer(this.#context, this.name, name);
+  }
+
+  /** Tells a state machine's replica, which may read only its own logs, that `erase` has deleted them. */
+  override info(...args: Parameters<api.Log["info"]>): Promise<api.LogInfo> {
+    if (!this.name.endsWith(commandsSuffix)) return super.info(...args);
+    return super.info(...args).catch(async (error: unknown) => {
+      if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
+      const key = hashedKey(erasedPartitionsPrefix, this.name);
+      const { signal, timeoutMs, consistency } = args[0] ?? {};
+      const options = { signal, timeoutMs, ...consistency === "local" && { consistency } };
+      const isErased = Boolean(await clusterKv(this.#context)?.get(key, options));
+      throw isErased ? restated(error, error.message, { facts: { isErased } }) : error;
+    });
   }
 
   override tail(options?: api.TailOptions): AsyncIterable<api.LogRecord> {

@@ -6,10 +6,12 @@ import type { Erased, EraseOptions, Kv } from "../../../services/api.ts";
 import { checkDuration } from "../../../services/call/arguments/duration.ts";
 import { carrying, Effects, effectsOf } from "../../../services/call/effects.ts";
 import { policies, retry } from "../../../services/call/retry.ts";
+import { erasedPartitionsPrefix } from "../../../services/erasure/hashed_keys.ts";
 import { quote } from "../document/refusals.ts";
 import { describeImpact, type Impact, withPartners } from "./impact.ts";
 import { callIdOf, type Job, Jobs, type StoredJob, superseding } from "./jobs.ts";
 import { forecastPartners } from "./partners.ts";
+import { Receipts, receiptsMax } from "./receipts.ts";
 import { JobRunner, type RunnerOptions } from "./runner.ts";
 import { checkOneTenant, checkPrefix, hasGlobalData, refuseWildcard } from "./scope.ts";
 import { countUnder } from "./sweep.ts";
@@ -30,6 +32,7 @@ interface Call {
 export class Eraser {
   readonly #services: RunnerOptions["services"];
   readonly #jobs: Jobs;
+  readonly #erasedPartitions: Receipts;
   readonly #runner: JobRunner;
   readonly #closing = new AbortController();
 
@@ -37,7 +40,8 @@ export class Eraser {
   constructor(kv: Kv, options: RunnerOptions) {
     this.#services = options.services;
     this.#jobs = new Jobs(kv);
-    this.#runner = new JobRunner(options, this.#jobs, this.#closing.signal);
+    this.#erasedPartitions = new Receipts(kv, receiptsMax, erasedPartitionsPrefix);
+    this.#runner = new JobRunner(options, this.#jobs, this.#erasedPartitions, this.#closing.signal);
   }
 
   poll(): void {

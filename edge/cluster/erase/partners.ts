@@ -5,15 +5,14 @@
 import { CarillonError } from "../../../core/errors.ts";
 import { mark } from "../../../core/mark.ts";
 import type { LogInfo } from "../../../services/api.ts";
+import { commandsSuffix as commands } from "../../../services/erasure/hashed_keys.ts";
 import { plainName } from "../../../services/machines/log/command.ts";
 import { selectedLogs } from "../../../services/move/logs/selected_logs.ts";
 import { erasedPartitionRecord } from "../../formats/erased_partition.ts";
 import { hasCode } from "../../util/errors.ts";
 import type { Impact } from "./impact.ts";
 import { exchangesIn, type SharedCommand, type Value } from "./partition_records.ts";
-import { inBatches, type Sweep } from "./sweep.ts";
-
-type Search = Omit<Sweep, "confirm">;
+import { inBatches, type Search, type Sweep } from "./sweep.ts";
 
 interface Partner {
   readonly partition: string;
@@ -41,7 +40,6 @@ export interface Forecast {
 
 /** An erase must begin although another region is down. */
 const forecastMs = 3_000;
-const commands = "/commands";
 
 /** Changes nothing. */
 export async function forecastPartners({ services, prefix, signal }: Search): Promise<Forecast> {

@@ -27,6 +27,7 @@ import type { ConfigStore } from "../store/config_store.ts";
 import { withPartners } from "./impact.ts";
 import { type Job, jobKeys, type Jobs, resultKeptMs, type StoredJob } from "./jobs.ts";
 import { releasePartners } from "./partners.ts";
+import type { Receipts } from "./receipts.ts";
 import { hasGlobalData, surroundingGroup } from "./scope.ts";
 import { countUnder, inBatches, type Sweep, sweep } from "./sweep.ts";
 
@@ -63,6 +64,7 @@ const runningCall = handledCall<null, readonly string[]>("erase.running", []);
 export class JobRunner {
   readonly #options: RunnerOptions;
   readonly #jobs: Jobs;
+  readonly #erasedPartitions: Receipts;
   readonly #context: Context;
   readonly #closing: AbortSignal;
   readonly #runs = new Map<string, Run>();
@@ -74,9 +76,10 @@ export class JobRunner {
   #suspended = new Map<string, number>();
   #pollsAt = 0;
 
-  constructor(options: RunnerOptions, jobs: Jobs, closing: AbortSignal) {
+  constructor(options: RunnerOptions, jobs: Jobs, erasedPartitions: Receipts, closing: AbortSignal) {
     this.#options = options;
     this.#jobs = jobs;
+    this.#erasedPartitions = erasedPartitions;
     this.#context = options.services.context;
     this.#closing = closing;
     this.#onFailure = failureLog(options.log, "Cannot finish erasing a prefix");
@@ -255,6 +258,7 @@ export class JobRunner {
           services: this.#options.services,
           prefix,
           signal,
+          erasedPartitions: this.#erasedPartitions,
           confirm: () => this.#confirm(prefix),
         };
         run.hasSwept = false;

@@ -9,10 +9,12 @@ import { mark } from "../../../core/mark.ts";
 import type { Erased } from "../../../services/api.ts";
 import type { DeletionOptions } from "../../../services/dispatch/logs/delete.ts";
 import { purgeEntries } from "../../../services/dispatch/gather/purge_entries.ts";
+import { commandsSuffix } from "../../../services/erasure/hashed_keys.ts";
 import { generationOf, plainName } from "../../../services/machines/log/command.ts";
 import { binaryString } from "../../../services/memory/bytes.ts";
 import { selectedLogs } from "../../../services/move/logs/selected_logs.ts";
 import type { Services } from "../../../services/services.ts";
+import type { Receipts } from "./receipts.ts";
 
 const keysPerPage = 5_000;
 const deletionsInFlight = 128;
@@ -21,12 +23,15 @@ export interface Sweep {
   readonly services: Pick<Services, "context" | "kv" | "log">;
   readonly prefix: string;
   readonly signal: AbortSignal;
+  readonly erasedPartitions: Receipts;
   /** Throws unless the job is unfinished. */
   readonly confirm: () => Promise<void>;
 }
 
+export type Search = Pick<Sweep, "services" | "prefix" | "signal">;
+
 export async function countUnder(
-  { services, prefix, signal }: Omit<Sweep, "confirm">,
+  { services, prefix, signal }: Search,
 ): Promise<Erased["left"]> {
   const [{ count }, logs] = await Promise.all([
     services.kv.count({ prefix, signal }),
@@ -41,10 +46,13 @@ export async function sweep(terms: Sweep): Promise<void> {
   await sweepKeys(terms);
 }
 
-async function sweepLogs({ services, prefix, signal, confirm }: Sweep): Promise<void> {
+async function sweepLogs({ services, prefix, signal, erasedPartitions, confirm }: Sweep): Promise<void> {
   const logs = await selectedLogs(services.context, { prefix }, {}, { signal });
   if (logs.length === 0) return;
   await confirm();
+  // This comes first, so that no replica finds its logs missing without the reason.
+  const commands = logs.map(({ name }) => plainName(name)).filter((name) => name.endsWith(commandsSuffix));
+  if (commands.length > 0) await erasedPartitions.add(commands, { signal });
   MARK: mark?.("erase: has listed logs");
   await inBatches(logs, ({ name }) => {
     const options: DeletionOptions = { signal, onlyGeneration: generationOf(name) };

@@ -72,6 +72,7 @@ slow.test.each(["before", "after"])(
 
       // The report does not apply to the next tenant of that name.
       await failure(bank.call(both, "transfer"));
+      await db.log(`${leaving}/commands`).create();
       await (await bank.serve(leaving, recorder(), quiet)).stop();
       await failure(bank.call(both, "transfer", { timeoutMs: 5_000 }));
       await using _next = await bank.serve(leaving, recorder(), quiet);
@@ -159,26 +160,32 @@ slow.test("if the log that had that value is trimmed, the other waits for its op
   expect((await db.erase(prefix)).warnings?.at(-1)?.text).toContain("follow the advice that its calls get");
   const { message } = await failure(bank.call(third, "own", { timeoutMs: 120_000 }));
   expect(message).toContain("start a new replica there");
+  await db.log(`${leaving}/commands`).create();
   await using _new = await bank.serve(leaving, single(), quiet);
   expect(await bank.call(third, "own", { timeoutMs: 120_000 })).toEqual(["none"]);
 });
 
-test("a replica without a cursor warns if it creates an erased partition again", async () => {
-  await using cluster = await start({ fra: 1 });
-  const db = cluster.node(1);
+test("a replica without a cursor does not create an erased partition again, until its log is created", async () => {
+  await using cluster = await start({ fra: 1, sin: 1 });
+  await cluster.node(1).place(prefix, "sin");
+  const db = await cluster.client(1);
   using warn = spyOn(console, "warn").mockImplementation(() => {});
-  const bank = stateMachine<string, unknown[]>(db, { partitions: both });
-  const restart = async () => await (await bank.serve(leaving, recorder(), quiet)).stop();
-  await restart();
+  const restart = async (partition: string) =>
+    await (await stateMachine(db, { partitions: [partition] }).serve(partition, recorder(), quiet)).stop();
+  await restart(leaving);
   await db.erase(prefix);
+  const { code, facts, message } = await failure(restart(leaving));
+  expect([code, facts["isErased"], await amounts(db)]).toEqual(["not-found", true, [0, 0]]);
+  expect((await cluster.carillon(1, /carillon (log create \S+)/.exec(message)![1]!.split(" "))).code).toBe(0);
+  await restart(leaving);
+  await restart(`${prefix}new`);
+  expect(await amounts(db)).toEqual([0, 8]);
+
+  // Neither a deleted log nor its generation is a sign of an erase.
+  await restart(staying);
+  await db.log(`${staying}/commands`).delete();
+  await restart(staying);
   expect(warn.mock.calls).toEqual([]);
-  await restart();
-  await restart();
-  expect(warn.mock.calls).toEqual([[
-    expect.stringContaining("stop the replica, and erase the tenant again"),
-  ]]);
-  await db.erase(prefix);
-  expect(await amounts(db)).toEqual([0, 0]);
 });
 
 test("only a caller that may see a partner learns its name", async () => {
@@ -248,6 +255,7 @@ slow.test("a partner on a full disk does not block the erase, which says that it
   await cluster.sleep(2_000);
   await using _replica = await bank.serve(staying, recorder(), quiet);
   expect((await failure(bank.call(staying, "own"))).message).toContain("start a new replica there");
+  await db.log(`${leaving}/commands`).create();
   await using _new = await bank.serve(leaving, recorder(), quiet);
   expect(await bank.call(staying, "own", { timeoutMs: 60_000 })).toEqual([1, 2, "none", "none"]);
 });
@@ -270,9 +278,10 @@ test("a replica with the state of an erased tenant creates nothing, and one with
   const error = await failure(bank.serve(leaving, durable(old), quiet));
   expect([error.facts["reason"], error.message, await amounts(db)]).toEqual([
     "rolled-back",
-    expect.stringContaining("To begin again under this name, start the replica without its state and cursor"),
+    expect.stringContaining("start the replica without its state and cursor"),
     [0, 0],
   ]);
+  await db.log(`${leaving}/commands`).create();
   await using _new = await bank.serve(leaving, durable(null), quiet);
   expect(await bank.call(leaving, "own")).toEqual([]);
   expect((await failure(bank.serve(leaving, durable(old), quiet))).facts["reason"]).toBe("rolled-back");
