@@ -7,8 +7,8 @@ import type { CommandReader } from "./commands.ts";
 
 export class ErasedPartners {
   readonly #reader: CommandReader;
-  /** For each erased partition, the offset before which commands get no further value from it. */
-  readonly #before = new Map<string, number>();
+  /** For each erased partition, the ranges of offsets whose commands get no further value from it. */
+  readonly #ranges = new Map<string, { readonly first: number; readonly end: number }[]>();
 
   constructor(reader: CommandReader) {
     this.#reader = reader;
@@ -18,16 +18,18 @@ export class ErasedPartners {
    * Whether the command at `offset` gets no further value from `partition`, according to the reports collected so far.
    */
   has(partition: string, offset: number): boolean {
-    return offset < (this.#before.get(partition) ?? 0);
+    return this.#ranges.get(partition)?.some(({ first, end }) => first <= offset && offset < end) ?? false;
   }
 
-  /** Moves the reports that the reader has read into `#before`. */
+  /** Moves the reports that the reader has read into `#ranges`. */
   collect(): void {
     const { exchangesAhead } = this.#reader;
-    for (const [at, { of, from, round }] of exchangesAhead) {
+    for (const [at, { of, from, round, until = 0 }] of exchangesAhead) {
       if (of !== erasedId) continue;
       exchangesAhead.delete(at);
-      this.#before.set(from, Math.max(Math.min(round, at), this.#before.get(from) ?? 0));
+      const ranges = this.#ranges.get(from) ?? [];
+      ranges.push({ first: 0, end: Math.min(round, at) }, { first: round + 1, end: Math.min(until, at) });
+      this.#ranges.set(from, ranges);
     }
   }
 }

@@ -3,7 +3,7 @@ import { Hash } from "../memory/hash.ts";
 
 /** Erasures that have been reported as complete. */
 export const receiptsPrefix = "erased/";
-/** The logs of commands that `erase` has deleted (docs/design/services.md#erasing-a-prefix). */
+/** The logs of commands that `erase` has deleted, and its prefixes that had some (docs/design/services.md#erasing-a-prefix). */
 export const erasedPartitionsPrefix = "erased-partitions/";
 export const commandsSuffix = "/commands";
 

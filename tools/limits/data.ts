@@ -92,7 +92,7 @@ export function dataTables(under: Under): Tables {
       ["Wait of `erasure` over HTTP for one node", client.time("nodeTimeoutMsMax"), "the node is reported as unreachable"],
       ["Partner partitions that an `erase` reports", `${erase.count("partnersMax")}, found within ${erase.time("forecastMs")}`, "the list is incomplete"],
       ["Completed `erase` calls remembered", erase.count("receiptsMax"), "an older one is checked like a new one"],
-      ["Erased partitions of state machines remembered", erase.count("receiptsMax"), "a replica may create the logs of an older one again"],
+      ["Erased partitions of state machines remembered, with their prefixes", erase.count("receiptsMax"), "a replica may create the logs of an older one again"],
       ["Events per node", under("edge/health").count("eventsMax"), "the oldest are dropped; audit events first, while they are the majority"],
     ],
     idempotency: [

@@ -135,7 +135,11 @@ export class Eraser {
     if (!severalTenants) checkOneTenant(document, patterns, prefix);
     const { keys, logs } = await countUnder({ services, prefix, signal });
     if (keys === 0 && prefix.includes("*")) refuseWildcard(prefix);
-    const { hasPartitions, partners, isComplete } = await forecastPartners({ services, prefix, signal });
+    const hadPartitions = await this.#erasedPartitions.versionOf(prefix, { signal }) !== undefined;
+    const { hasPartitions, partners, isComplete } = await forecastPartners(
+      { services, prefix, signal },
+      hadPartitions,
+    );
     const impact = withPartners({ hasPartitions, partners: [], partnerCount: 0 }, partners);
     const found = {
       prefix,

@@ -41,7 +41,7 @@ export function describeImpact(
     warnings.push({
       kind: "has-partners",
       text:
-        "a node of one of them lacks disk space or memory, so it still waits; make room there, and follow the advice that its calls get",
+        "a node of one of them lacks disk space or memory, so it still waits; make room there, and erase the prefix again before you reuse it",
     });
   }
   if (hasUndecided) {

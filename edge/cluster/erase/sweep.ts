@@ -52,7 +52,7 @@ async function sweepLogs({ services, prefix, signal, erasedPartitions, confirm }
   await confirm();
   // This comes first, so that no replica finds its logs missing without the reason.
   const commands = logs.map(({ name }) => plainName(name)).filter((name) => name.endsWith(commandsSuffix));
-  if (commands.length > 0) await erasedPartitions.add(commands, { signal });
+  if (commands.length > 0) await erasedPartitions.add([...commands, prefix], { signal });
   MARK: mark?.("erase: has listed logs");
   await inBatches(logs, ({ name }) => {
     const options: DeletionOptions = { signal, onlyGeneration: generationOf(name) };

@@ -3,7 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import type { Carillon } from "../../../../mod.ts";
 import { type Machine, stateMachine } from "../../../../state-machine.ts";
 import { failure } from "../../../harness/failure.ts";
-import { reaching } from "../../../harness/marks.ts";
+import { onMark, reaching } from "../../../harness/marks.ts";
 import { slow } from "../../../harness/slow.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { amounts, prefix, start } from "./kit.ts";
@@ -80,18 +80,25 @@ slow.test.each(["before", "after"])(
     })(),
 );
 
-/** The erased partition has sent its values to `staying`, and none to the third partition, before its replica stops. */
-async function partlySent(db: Carillon) {
+/**
+ * The erased partition has sent its value to `staying`, unless it `sendsNothing`, and none to the third partition, before its
+ * replica stops. `deliver` lets its requests arrive, as if it had only been paused.
+ */
+async function partlySent(db: Carillon, sendsNothing = false) {
   const third = "tenant/6/bank";
+  const held = new Map<string, string>();
+  const deliver = (to: string) => db.log(`${to}/commands`).append(held.get(`${to}/commands`)!);
   const all = [...both, third];
   const bank = stateMachine<string, unknown[]>(db, { partitions: all });
   const cutOff = new Proxy(db, {
     get(_, name: keyof Carillon) {
       if (name !== "log") return typeof db[name] === "function" ? db[name].bind(db) : db[name];
       return (log: string) =>
-        log !== `${third}/commands` ? db.log(log) : {
-          append: (_: unknown, { signal }: { signal: AbortSignal }) =>
-            new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason))),
+        log !== `${third}/commands` && !(sendsNothing && log === `${staying}/commands`) ? db.log(log) : {
+          append: (text: string, { signal }: { signal: AbortSignal }) => {
+            if (JSON.parse(text).kind === "value") held.set(log, text);
+            return new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
+          },
         };
     },
   });
@@ -112,9 +119,9 @@ async function partlySent(db: Carillon) {
   );
   await failure(bank.call(all, "transfer", { timeoutMs: 2_000 }));
   await own.stop();
-  expect(await bank.call(staying, "own")).toEqual([1]);
+  if (!sendsNothing) expect(await bank.call(staying, "own")).toEqual([1]);
   const stop = async () => void await Promise.all([first!.stop(), second!.stop()]);
-  return { bank, third, single, first: first!, [Symbol.asyncDispose]: stop };
+  return { bank, third, single, first: first!, second: second!, deliver, [Symbol.asyncDispose]: stop };
 }
 
 slow.test(
@@ -127,6 +134,53 @@ slow.test(
     expect(await sent.bank.call(sent.third, "own", { timeoutMs: 60_000 })).toEqual([1]);
   }),
 );
+
+slow.test("a value that a paused replica sends after the erase applies at no partner", async () => {
+  await using cluster = await start({ fra: 1 });
+  const db = cluster.node(1);
+  await using sent = await partlySent(db, true);
+  const { bank, third, single, second, deliver } = sent;
+  await second.stop();
+  await db.erase(prefix);
+  expect(await bank.call(staying, "own", { timeoutMs: 60_000 })).toEqual(["none"]);
+  await deliver(third);
+  await using _restarted = await bank.serve(third, single(), quiet);
+  expect(await bank.call(third, "own", { timeoutMs: 60_000 })).toEqual(["none"]);
+  const replayed = single();
+  await using _replay = await bank.serve(third, replayed, quiet);
+  await cluster.sleep(2_000);
+  expect(replayed.seen).toEqual(["none"]);
+});
+
+slow.test("a value that arrives while the erase tells the partners applies at none", async () => {
+  await using cluster = await start({ fra: 1 });
+  const db = cluster.node(1);
+  await using sent = await partlySent(db, true);
+  const { bank, third, deliver } = sent;
+  const unlisten = onMark((name) => name === "erase: has fenced the partners" && void deliver(third));
+  await db.erase(prefix).finally(unlisten);
+  const { records } = await db.log(`${third}/commands`).read();
+  expect(records.map((record) => JSON.parse(record.text()))).toContainEqual(
+    expect.objectContaining({ from: leaving, value: 1 }),
+  );
+  for (const name of [staying, third]) {
+    expect(await bank.call(name, "own", { timeoutMs: 60_000 })).toEqual(["none"]);
+  }
+});
+
+slow.test("partners that a full disk has kept waiting get the same value when the erase is repeated", async () => {
+  await using cluster = await start({ fra: 1 });
+  const db = cluster.node(1);
+  await using sent = await partlySent(db);
+  const { disks, orderer } = cluster.running(1);
+  disks.setFull(orderer.full = true);
+  await cluster.sleep(2_000);
+  expect((await db.erase(prefix)).warnings?.at(-1)?.text).toContain("still waits; make room there");
+  disks.setFull(orderer.full = false);
+  await cluster.sleep(2_000);
+  await db.erase(prefix);
+  expect(await sent.bank.call(sent.third, "own", { timeoutMs: 60_000 })).toEqual([1]);
+});
 
 slow.test("a partner gets no value of a command that it has only copied", async () => {
   await using cluster = await start({ fra: 1 });
@@ -147,7 +201,7 @@ slow.test("a partner gets no value of a command that it has only copied", async 
   );
   await db.erase(prefix);
   const { records } = await db.log("tenant/6/bank/commands").read();
-  expect(records.map((record) => JSON.parse(record.text()).of)).toEqual([undefined, "erased"]);
+  expect(records.map((record) => JSON.parse(record.text()).of)).toEqual([undefined, "erasing", "erased"]);
 });
 
 slow.test("if the log that had that value is trimmed, the other waits for its operator", async () => {
@@ -156,12 +210,19 @@ slow.test("if the log that had that value is trimmed, the other waits for its op
   await using sent = await partlySent(db);
   const { bank, third, single, first } = sent;
   await first.snapshot();
+  await failure(bank.call([leaving, third], "transfer", { timeoutMs: 500 }));
   await db.log(`${staying}/commands`).trim(first.offset - 1);
   expect((await db.erase(prefix)).warnings?.at(-1)?.text).toContain("follow the advice that its calls get");
   const { message } = await failure(bank.call(third, "own", { timeoutMs: 120_000 }));
-  expect(message).toContain("start a new replica there");
+  // A new replica would respond with an empty value, although the other partition had one.
   await db.log(`${leaving}/commands`).create();
   await using _new = await bank.serve(leaving, single(), quiet);
+  await failure(bank.call(third, "own", { timeoutMs: 300_000 }));
+  await _new.stop();
+  expect(message).toContain("was erased");
+  expect((await cluster.carillon(1, /carillon (machine skip .* --force)/.exec(message)![1]!.split(" "))).code)
+    .toBe(0);
+  // The command after the skipped one continues.
   expect(await bank.call(third, "own", { timeoutMs: 120_000 })).toEqual(["none"]);
 });
 
@@ -254,9 +315,10 @@ slow.test("a partner on a full disk does not block the erase, which says that it
   disks.setFull(orderer.full = false);
   await cluster.sleep(2_000);
   await using _replica = await bank.serve(staying, recorder(), quiet);
-  expect((await failure(bank.call(staying, "own"))).message).toContain("start a new replica there");
-  await db.log(`${leaving}/commands`).create();
-  await using _new = await bank.serve(leaving, recorder(), quiet);
+  expect((await failure(bank.call(staying, "own"))).message).toContain(
+    "If an erase has deleted them, repeat it",
+  );
+  await db.erase(prefix);
   expect(await bank.call(staying, "own", { timeoutMs: 60_000 })).toEqual([1, 2, "none", "none"]);
 });
 
