@@ -225,7 +225,11 @@ class DispatchedLog extends InvokedLog {
       if (!(error instanceof CarillonError) || error.code !== "not-found") throw error;
       const key = hashedKey(erasedPartitionsPrefix, this.name);
       const { signal, timeoutMs, consistency } = args[0] ?? {};
-      const options = { signal, timeoutMs, ...consistency === "local" && { consistency } };
+      const options = {
+        ...signal && { signal },
+        ...timeoutMs !== undefined && { timeoutMs },
+        ...consistency === "local" && { consistency },
+      };
       const isErased = Boolean(await clusterKv(this.#context)?.get(key, options));
       throw isErased ? restated(error, error.message, { facts: { isErased } }) : error;
     });

@@ -3,7 +3,7 @@
  * complete, no member's disk may have a value that it covers, from keys or from logs.
  */
 import type { NodeId } from "../../../core/ids.ts";
-import { hasRole, replicates, type Topology } from "../../../core/topology.ts";
+import { hasRole, type Topology } from "../../../core/topology.ts";
 import type { LocalNode } from "../../../edge/node/node.ts";
 import type { ErasureStatus } from "../../../services/api.ts";
 import { parseErasureId } from "../../../services/erasure/id.ts";
@@ -166,11 +166,7 @@ export class Erasures {
     demand(
       remaining.length === 0,
       "erasure",
-      () =>
-        `the ${claim.ending} of ${claim.prefix} was complete, and now has ${JSON.stringify(remaining)}` +
-        (remaining.some(({ node }) => replicatesPurged(world.topology, claim, node))
-          ? ""
-          : ", only at nodes without a replica of its groups"),
+      () => `the ${claim.ending} of ${claim.prefix} was complete, and now has ${JSON.stringify(remaining)}`,
     );
     world.coverage.add("erasures: stays complete");
   }
@@ -245,13 +241,6 @@ export class Erasures {
     coverage.add(`erasures: searched after a complete ${ending}`);
     if (!isHealed) coverage.add("erasures: complete before healing");
   }
-}
-
-function replicatesPurged({ nodes, groups }: Topology, claim: Claim, name: string | undefined): boolean {
-  const id = parseErasureId(claim.id);
-  const node = nodes.find((one) => one.name === name);
-  return id.kind !== "purge" || node === undefined ||
-    groups.some((spec) => id.groups.some(([group]) => group === spec.id) && replicates(spec, node.id));
 }
 
 interface Tenant {
