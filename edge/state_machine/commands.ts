@@ -5,7 +5,6 @@
  */
 import { mark } from "../../core/mark.ts";
 import type { LogPage, Version } from "../../services/api.ts";
-import { fenceId } from "../formats/erased_partition.ts";
 import { Condition, type Context, persistently } from "./context.ts";
 import { explainLoss, rolledBack } from "./failures.ts";
 import type { Statement } from "./notes.ts";
@@ -28,11 +27,6 @@ export interface Fetched {
 export interface History {
   readonly generation: number | undefined;
   readonly position: Version;
-}
-
-interface Shared {
-  readonly offset: number;
-  readonly partitions: readonly string[];
 }
 
 const waitMs = 5_000;
@@ -66,8 +60,6 @@ export class CommandReader {
   #searched: number;
   /** The first value of each exchange and sender, among the records that were read but not yet taken. */
   readonly #values = new Map<string, { readonly offset: number; readonly value: unknown }>();
-  /** The fences of `erase` that were read but not yet taken, by offset. See `fenceRecord`. */
-  readonly #fences = new Map<number, ExchangeRecord>();
   /** The first statement for each offset and key, among the records that were read. */
   readonly #statements = new Map<string, Statement>();
   readonly #oldestOpen: () => number;
@@ -110,10 +102,7 @@ export class CommandReader {
     const hadRoom = this.#hasRoom;
     this.#characters -= fetched.text.length + overhead;
     const { record, offset, timeMs } = fetched;
-    if (record.kind === "value") {
-      for (const key of keysOf(record)) this.#values.delete(key);
-      this.#fences.delete(offset);
-    }
+    if (record.kind === "value") { for (const key of keysOf(record)) this.#values.delete(key); }
     if (record.kind !== "command") this.exchangesAhead.delete(offset);
     else if (record.partitions !== undefined) {
       const of = exchangeId(record.id, timeMs);
@@ -126,36 +115,18 @@ export class CommandReader {
   /**
    * Waits for another partition's value for the command that was taken last. The sender has already seen that command,
    * so its value follows the command in this log. If the log has several values, the first applies, so every replica
-   * gets the same. After a fence, only a final value counts. `onWait` is called after each check that finds no value.
+   * gets the same. `onWait` is called after each check that finds no value.
    */
-  async valueOf(
-    exchange: ExchangeRecord,
-    command: Shared,
-    signal: AbortSignal,
-    onWait: () => void,
-  ): Promise<unknown> {
-    const { twin, stamp, from } = exchange;
+  async valueOf(exchange: ExchangeRecord, signal: AbortSignal, onWait: () => void): Promise<unknown> {
+    const { twin, stamp } = exchange;
     const keys = [stamp === undefined ? `~${twin}` : `@${stamp}`, `${twin}`, "undefined"]
       .map((which) => keyOf(exchange, which));
-    const found = (): { readonly offset: number; readonly value: unknown }[] => {
-      const fence = this.fenceOf(from, command);
-      const firsts = keys.flatMap((key) => this.#values.get(key) ?? []);
-      if (fence === undefined) return firsts;
-      const finals = keys.flatMap((key) => this.#values.get(finalKey(key)) ?? []);
-      return [...firsts.filter(({ offset }) => offset < fence), ...finals];
-    };
     await this.search(() => {
-      const isFound = found().length > 0;
+      const isFound = keys.some((key) => this.#values.has(key));
       if (!isFound) onWait();
       return isFound;
     }, signal);
-    return found().sort((a, b) => a.offset - b.offset)[0]!.value;
-  }
-
-  /** The offset of the first fence for this partition's values to the command that was taken last, if one was read. */
-  fenceOf(partition: string, { offset, partitions }: Shared): number | undefined {
-    if (partitions.length < 3) return undefined;
-    for (const [at, { from, round }] of this.#fences) if (from === partition && offset < round) return at;
+    return keys.flatMap((key) => this.#values.get(key) ?? []).sort((a, b) => a.offset - b.offset)[0]!.value;
   }
 
   hasCommandAhead(of: string): boolean {
@@ -237,7 +208,6 @@ export class CommandReader {
       if (record.partitions !== undefined) this.#commandsAhead.set(exchangeId(record.id, timeMs), offset);
     } else if (record.kind === "value" || record.kind === "ask") {
       this.exchangesAhead.set(offset, record);
-      if (record.kind === "value" && record.of === fenceId) this.#fences.set(offset, record);
       for (const key of record.kind === "value" ? keysOf(record) : []) {
         if (!this.#values.has(key)) this.#values.set(key, { offset, value: record.value });
       }
@@ -254,14 +224,7 @@ export class CommandReader {
  */
 function keysOf(value: ExchangeRecord): string[] {
   const { twin, stamp } = value;
-  const keys = (stamp === undefined ? [`${twin}`] : [`@${stamp}`, `~${twin}`]).map((which) =>
-    keyOf(value, which)
-  );
-  return value.isFinal ? [...keys, ...keys.map(finalKey)] : keys;
-}
-
-function finalKey(key: string): string {
-  return `final ${key}`;
+  return (stamp === undefined ? [`${twin}`] : [`@${stamp}`, `~${twin}`]).map((which) => keyOf(value, which));
 }
 
 function keyOf({ of, round, from }: ExchangeRecord, which: string): string {

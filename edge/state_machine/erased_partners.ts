@@ -7,8 +7,8 @@ import type { CommandReader } from "./commands.ts";
 
 export class ErasedPartners {
   readonly #reader: CommandReader;
-  /** For each erased partition, the ranges of offsets whose commands get no further value from it. */
-  readonly #ranges = new Map<string, { readonly first: number; readonly end: number }[]>();
+  /** For each erased partition, the offset before which commands get no further value from it. */
+  readonly #before = new Map<string, number>();
 
   constructor(reader: CommandReader) {
     this.#reader = reader;
@@ -18,18 +18,16 @@ export class ErasedPartners {
    * Whether the command at `offset` gets no further value from `partition`, according to the reports collected so far.
    */
   has(partition: string, offset: number): boolean {
-    return this.#ranges.get(partition)?.some(({ first, end }) => first <= offset && offset < end) ?? false;
+    return offset < (this.#before.get(partition) ?? 0);
   }
 
-  /** Moves the reports that the reader has read into `#ranges`. */
+  /** Moves the reports that the reader has read into `#before`. */
   collect(): void {
     const { exchangesAhead } = this.#reader;
-    for (const [at, { of, from, round, until = 0 }] of exchangesAhead) {
+    for (const [at, { of, from, round }] of exchangesAhead) {
       if (of !== erasedId) continue;
       exchangesAhead.delete(at);
-      const ranges = this.#ranges.get(from) ?? [];
-      ranges.push({ first: 0, end: Math.min(round, at) }, { first: round + 1, end: Math.min(until, at) });
-      this.#ranges.set(from, ranges);
+      this.#before.set(from, Math.max(Math.min(round, at), this.#before.get(from) ?? 0));
     }
   }
 }

@@ -164,7 +164,7 @@ export class Exchanger {
     const missing = new Set(others);
     const values = new Map<string, unknown>([[partition, json === undefined ? undefined : JSON.parse(json)]]);
     const absent = new Set<string>();
-    const stopAsking = this.#askWhileWaiting(command, sentTo, missing, absent);
+    const stopAsking = this.#askWhileWaiting(command.offset, sentTo, missing, absent);
     const stopWatching = this.#watchForSkip(command);
     try {
       if (others.length > 0 && await this.#record(command, round, json)) {
@@ -176,12 +176,7 @@ export class Exchanger {
       for (const from of others) {
         values.set(
           from,
-          await this.#reader.valueOf(
-            { ...sentTo(from), from },
-            command,
-            signal,
-            () => this.#passAhead(command),
-          ),
+          await this.#reader.valueOf({ ...sentTo(from), from }, signal, () => this.#passAhead(command)),
         );
         missing.delete(from);
       }
@@ -307,24 +302,22 @@ export class Exchanger {
    * stops the asking.
    */
   #askWhileWaiting(
-    command: OpenCommand,
+    offset: number,
     sentTo: (to: string) => ExchangeRecord,
     missing: ReadonlySet<string>,
     absent: Set<string>,
   ): () => void {
     const { partition, platform: { clock }, report, signal } = this.#context;
-    const { offset } = command;
     const isErased = (to: string): boolean => this.#erased.has(to, offset);
     const respondFor = (to: string): void => {
       MARK: mark?.("state machine: a partner was erased");
-      this.#tell(partition, { ...sentTo(to), from: to, isFinal: true });
+      this.#tell(partition, { ...sentTo(to), from: to });
     };
     let isOver = false;
     let notice = "";
     const ask = (afterMs: number): void => {
       const awaited = [...missing].filter((to) => !isErased(to));
-      const fenced = awaited.filter((to) => this.#reader.fenceOf(to, command) !== undefined);
-      const message = describeWait(partition, offset, awaited, absent, fenced);
+      const message = describeWait(partition, offset, awaited, absent);
       if (awaited.length > 0 && message !== notice) {
         void postNotice(this.#context, {
           offset,
@@ -379,19 +372,15 @@ function describeWait(
   offset: number,
   awaited: readonly string[],
   absent: ReadonlySet<string>,
-  fenced: readonly string[],
 ): string {
-  const gone = fenced.length > 0 ? fenced : awaited.filter((name) => absent.has(name));
+  const gone = awaited.filter((name) => absent.has(name));
   const names = (gone.length > 0 ? gone : awaited).map((name) => `"${name}"`).join(", ");
   const wait = `The command at offset ${offset} of "${partition}" waits for an exchange with ${names}, `;
   if (gone.length === 0) {
     return `${wait}which has no running replica, is behind, or cannot be reached. Later commands wait for it`;
   }
-  const repeat = "repeat it, unless its prefix has a new tenant";
   const skip = `skip the command: carillon machine skip ${partition} ${offset} --force`;
-  if (fenced.length > 0) {
-    return `${wait}which was erased. Later commands wait for it. If the erase has finished, ${repeat}. If the command still waits, ${skip}`;
-  }
-  return `${wait}whose logs do not exist. Later commands wait for it. If an erase has deleted them, ${repeat}. Otherwise restore ` +
-    `them. If they are lost, start a new replica there, which lets the command continue without its value, or ${skip}`;
+  return `${wait}whose logs do not exist. Later commands wait for it. If an erase has deleted them, repeat it, unless its prefix has a ` +
+    "new tenant. Otherwise restore them. If they are lost and were not erased, start a new replica there, which lets the command " +
+    `continue without its value. If it still waits, ${skip}`;
 }

@@ -58,10 +58,6 @@ export interface ExchangeRecord {
   /** See `stampOf`. It takes precedence over `twin` if the receiver's command also has a stamp. */
   readonly stamp?: number | undefined;
   readonly value?: unknown;
-  /** The value is the outcome for an erased sender, and passes the fence of `erase`. */
-  readonly isFinal?: true;
-  /** See `erasedPartitionRecord`. */
-  readonly until?: number;
 }
 
 /** A record of the command log. `newer` means that it has a format version that this release does not know. */
@@ -128,12 +124,10 @@ export function commandRecord(
 }
 
 export function exchangeRecord(
-  { kind, of, round, from, twin, stamp, isFinal }: ExchangeRecord,
+  { kind, of, round, from, twin, stamp }: ExchangeRecord,
   value?: string,
 ): string {
-  return `${JSON.stringify({ kind, of, round, from, twin, stamp, isFinal }).slice(0, -1)}${
-    field("value", value)
-  }}`;
+  return `${JSON.stringify({ kind, of, round, from, twin, stamp }).slice(0, -1)}${field("value", value)}}`;
 }
 
 /**
@@ -171,18 +165,7 @@ export function parseRecord(text: string): Parsed {
   }
   const isExchange = kind === "value" || kind === "ask";
   if (isExchange && typeof of === "string" && typeof round === "number" && isPartitionName(from)) {
-    const { isFinal, until } = fields;
-    return {
-      kind,
-      of,
-      round,
-      from,
-      value,
-      ...isNatural(twin) && { twin },
-      ...isNatural(stamp) && { stamp },
-      ...isFinal === true && { isFinal },
-      ...isNatural(until) && { until },
-    };
+    return { kind, of, round, from, value, ...isNatural(twin) && { twin }, ...isNatural(stamp) && { stamp } };
   }
   return { kind: "malformed" };
 }

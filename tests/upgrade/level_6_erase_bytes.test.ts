@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { describeImpact } from "../../edge/cluster/erase/impact.ts";
 import { Jobs } from "../../edge/cluster/erase/jobs.ts";
 import { Receipts } from "../../edge/cluster/erase/receipts.ts";
-import { erasedPartitionRecord, fenceRecord } from "../../edge/formats/erased_partition.ts";
+import { erasedPartitionRecord } from "../../edge/formats/erased_partition.ts";
 import { open } from "../../mod.ts";
 import { encodePurgeEntries } from "../../services/machines/kv/command.ts";
 import { Erased } from "../../services/machines/kv/erased.ts";
@@ -30,13 +30,6 @@ test("the report of an erased partition", () => {
   expect(erasedPartitionRecord("t/1/bank", 7)).toBe(
     '{"kind":"value","of":"erased","round":7,"from":"t/1/bank"}',
   );
-});
-
-test("the fence of an erased partition, and a report with an undecided command", () => {
-  expect([fenceRecord("t/1/bank", 9), erasedPartitionRecord("t/1/bank", 7, 9)]).toEqual([
-    '{"kind":"value","of":"erasing","round":9,"from":"t/1/bank"}',
-    '{"kind":"value","of":"erased","round":7,"from":"t/1/bank","until":9}',
-  ]);
 });
 
 test("the receipt of an erasure", async () => {

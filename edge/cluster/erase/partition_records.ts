@@ -1,6 +1,5 @@
 /** Reads the records of a state machine's log of commands (docs/reference/state-machine-logs.md). Any client may append to it, so nothing is assumed. */
 import type { Log } from "../../../services/api.ts";
-import { fenceId } from "../../formats/erased_partition.ts";
 
 export interface SharedCommand {
   readonly kind: "command";
@@ -15,38 +14,25 @@ export interface Value {
   readonly of: string;
   readonly round: number;
   readonly from: string;
-  /** The whole record, as a final value. Null if it has no value, which its receiver gets as `undefined`. */
+  /** The whole record. Null if it has no value, which its receiver gets as `undefined`. */
   readonly text: string | null;
 }
 
-/** The commands of several partitions and their values, from `from` or the oldest record up to `end`. Omits the values that a fence excludes. */
+/** The commands of several partitions and their values, from `from` or the oldest record up to `end`. */
 export async function* exchangesIn(
   log: Log,
   { from, end, signal }: { from: number; readonly end: number; readonly signal: AbortSignal },
 ): AsyncGenerator<SharedCommand | Value> {
-  const offsets = new Map<string, number>();
-  /** By erased partition, the offset before which its commands are fenced. */
-  const fences = new Map<string, number>();
   while (from < end) {
     const page = await log.read({ from, clamp: true, rawTimes: true, signal });
     for (const record of page.records) {
       const { offset, appendedAtMs = 0 } = record;
       const text = new TextDecoder().decode(record.bytes());
-      const { kind = "command", id, partitions, of, round, from, value, isFinal } = fieldsOf(text);
+      const { kind = "command", id, partitions, of, round, from, value } = fieldsOf(text);
       if (kind === "command" && Array.isArray(partitions)) {
-        const of = `${id}@${appendedAtMs}`;
-        if (partitions.length > 2) offsets.set(of, offset);
-        yield { kind, offset, of, partitions: partitions.filter(isPartitionName) };
-      } else if (
-        kind === "value" && typeof of === "string" && typeof round === "number" && isPartitionName(from)
-      ) {
-        const before = fences.get(from) ?? 0;
-        if (of === fenceId) fences.set(from, Math.max(before, Math.min(round, offset)));
-        else if (isFinal === true || (offsets.get(of) ?? Infinity) >= before) {
-          // Parsing and encoding could change the value.
-          const final = isFinal === true ? text : `${text.trimEnd().slice(0, -1)},"isFinal":true}`;
-          yield { kind, of, round, from, text: value === undefined ? null : final };
-        }
+        yield { kind, offset, of: `${id}@${appendedAtMs}`, partitions: partitions.filter(isPartitionName) };
+      } else if (kind === "value" && typeof of === "string" && typeof round === "number") {
+        if (isPartitionName(from)) yield { kind, of, round, from, text: value === undefined ? null : text };
       }
     }
     from = page.records.length === 0 ? end : page.next;

@@ -8,7 +8,7 @@ import type { LogInfo } from "../../../services/api.ts";
 import { commandsSuffix as commands } from "../../../services/erasure/hashed_keys.ts";
 import { plainName } from "../../../services/machines/log/command.ts";
 import { selectedLogs } from "../../../services/move/logs/selected_logs.ts";
-import { erasedPartitionRecord, fenceRecord } from "../../formats/erased_partition.ts";
+import { erasedPartitionRecord } from "../../formats/erased_partition.ts";
 import { hasCode } from "../../util/errors.ts";
 import type { Impact } from "./impact.ts";
 import { exchangesIn, type SharedCommand, type Value } from "./partition_records.ts";
@@ -73,35 +73,28 @@ export async function releasePartners(terms: Sweep): Promise<Release> {
   const { services, signal, confirm } = terms;
   let [hasUntold, hasUndecided] = [false, false];
   const partners: Partner[] = [];
-  const outside = await partitionsOutside(terms);
-  await inBatches(outside, async (partition) => {
+  await inBatches(await partitionsOutside(terms), async (partition) => {
     const partner = await partnerOf(partition, terms);
     if (partner !== null) partners.push(partner);
   });
-  // A node of 0.5.0 that took over the job would forward values that cannot pass a fence.
-  const isFenced = services.context.upgraded.isFinished;
-  const unfenced = isFenced ? await fence(partners, new Set(outside), terms) : new Set<string>();
   await inBatches(partners, async (partner) => {
-    const { partition, log, shared } = partner;
-    if (shared.some(({ partitions }) => partitions.some((name) => unfenced.has(name)))) {
-      hasUntold = true;
-      return;
-    }
-    // Values may have arrived before the fence.
-    const received = shared.length === 0 ? [] : (await partnerOf(partition, terms))?.received ?? [];
+    const { name, next, generation } = partner.log;
     for (const one of partner.erased) {
-      // A replica that has created it again responds to the waiting commands itself, unless they are fenced.
-      const mayRespond = !isFenced || shared.length === 0;
-      if (mayRespond && await services.log(one + commands).info({ signal }).catch(nullIfMissing) !== null) {
-        continue;
-      }
-      const { values, undecidedAt } = await sentToOthers({ ...partner, received }, one, terms);
-      hasUndecided ||= undecidedAt < log.next;
+      // A replica that has created it again responds to the waiting commands itself.
+      if (await services.log(one + commands).info({ signal }).catch(nullIfMissing) !== null) continue;
+      const { values, undecidedAt } = await sentToOthers(partner, one, terms);
+      hasUndecided ||= undecidedAt < next;
       await confirm();
       MARK: mark?.("erase: tells a partner");
-      // The values come first, since the first one in the log applies.
-      if (!await tell(log, [...values, erasedPartitionRecord(one, undecidedAt, log.next)], terms)) {
-        hasUntold = true;
+      try {
+        // The values come first, since the first one in the log applies.
+        for (const record of [...values, erasedPartitionRecord(one, undecidedAt)]) {
+          await services.log(name).append(record, { signal, generation });
+        }
+      } catch (error) {
+        // A partner without room must not keep the erase from ending.
+        if (hasCode(error, "too-large", "disk-full")) hasUntold = true;
+        else nullIfMissing(error);
       }
     }
   });
@@ -109,55 +102,8 @@ export async function releasePartners(terms: Sweep): Promise<Release> {
 }
 
 /**
- * Fixes which values the erased partitions have sent to their commands with several partners. A paused replica, or a new one
- * under the same name, could otherwise reach one partner after another has continued. Returns the partitions without room for a
- * fence.
- */
-async function fence(
-  partners: readonly Partner[],
-  outside: ReadonlySet<string>,
-  terms: Sweep,
-): Promise<Set<string>> {
-  const { services, prefix, signal, confirm } = terms;
-  // This includes the partitions that have finished the command, since their values are forwarded.
-  const senders = new Map<string, Set<string>>();
-  for (const { partitions } of partners.flatMap(({ shared }) => shared)) {
-    const erased = new Set(partitions.filter((name) => `${name}/`.startsWith(prefix)));
-    for (const name of partitions) {
-      if (outside.has(name)) senders.set(name, erased.union(senders.get(name) ?? erased));
-    }
-  }
-  const unfenced = new Set<string>();
-  await inBatches([...senders], async ([partition, erased]) => {
-    const log = await services.log(partition + commands).info({ signal }).catch(nullIfMissing);
-    if (log === null) return;
-    await confirm();
-    if (!await tell(log, Array.from(erased, (one) => fenceRecord(one, log.next)), terms)) {
-      unfenced.add(partition);
-    }
-  });
-  MARK: mark?.("erase: has fenced the partners", senders.size > 0);
-  return unfenced;
-}
-
-/** Returns false if the log has no room, which must not keep the erase from ending. */
-async function tell(
-  { name, generation }: LogInfo,
-  records: readonly string[],
-  { services, signal }: Search,
-): Promise<boolean> {
-  try {
-    for (const record of records) await services.log(name).append(record, { signal, generation });
-  } catch (error) {
-    if (hasCode(error, "too-large", "disk-full")) return false;
-    nullIfMissing(error);
-  }
-  return true;
-}
-
-/**
  * All partitions of a command must get the same value, but an erased one may have reached only some. Returns the records that
- * the partner lacks. At `undecidedAt`, it must keep waiting: another partition has finished that command, and trimmed its log.
+ * the partner lacks. From `undecidedAt` on, it must keep waiting: another partition has finished that command, and trimmed its log.
  */
 async function sentToOthers(
   { partition, log, shared, received }: Partner,

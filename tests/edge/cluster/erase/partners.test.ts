@@ -3,7 +3,7 @@ import { expect, spyOn, test } from "bun:test";
 import type { Carillon } from "../../../../mod.ts";
 import { type Machine, stateMachine } from "../../../../state-machine.ts";
 import { failure } from "../../../harness/failure.ts";
-import { onMark, reaching } from "../../../harness/marks.ts";
+import { reaching } from "../../../harness/marks.ts";
 import { slow } from "../../../harness/slow.ts";
 import { onVirtualTime } from "../../../harness/virtual_time.ts";
 import { amounts, prefix, start } from "./kit.ts";
@@ -80,25 +80,18 @@ slow.test.each(["before", "after"])(
     })(),
 );
 
-/**
- * The erased partition has sent its value to `staying`, unless it `sendsNothing`, and none to the third partition, before its
- * replica stops. `deliver` lets its requests arrive, as if it had only been paused.
- */
-async function partlySent(db: Carillon, sendsNothing = false) {
+/** The erased partition has sent its values to `staying`, and none to the third partition, before its replica stops. */
+async function partlySent(db: Carillon) {
   const third = "tenant/6/bank";
-  const held = new Map<string, string>();
-  const deliver = (to: string) => db.log(`${to}/commands`).append(held.get(`${to}/commands`)!);
   const all = [...both, third];
   const bank = stateMachine<string, unknown[]>(db, { partitions: all });
   const cutOff = new Proxy(db, {
     get(_, name: keyof Carillon) {
       if (name !== "log") return typeof db[name] === "function" ? db[name].bind(db) : db[name];
       return (log: string) =>
-        log !== `${third}/commands` && !(sendsNothing && log === `${staying}/commands`) ? db.log(log) : {
-          append: (text: string, { signal }: { signal: AbortSignal }) => {
-            if (JSON.parse(text).kind === "value") held.set(log, text);
-            return new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
-          },
+        log !== `${third}/commands` ? db.log(log) : {
+          append: (_: unknown, { signal }: { signal: AbortSignal }) =>
+            new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason))),
         };
     },
   });
@@ -119,9 +112,9 @@ async function partlySent(db: Carillon, sendsNothing = false) {
   );
   await failure(bank.call(all, "transfer", { timeoutMs: 2_000 }));
   await own.stop();
-  if (!sendsNothing) expect(await bank.call(staying, "own")).toEqual([1]);
+  expect(await bank.call(staying, "own")).toEqual([1]);
   const stop = async () => void await Promise.all([first!.stop(), second!.stop()]);
-  return { bank, third, single, first: first!, second: second!, deliver, [Symbol.asyncDispose]: stop };
+  return { bank, third, single, first: first!, [Symbol.asyncDispose]: stop };
 }
 
 slow.test(
@@ -135,39 +128,6 @@ slow.test(
   }),
 );
 
-slow.test("a value that a paused replica sends after the erase applies at no partner", async () => {
-  await using cluster = await start({ fra: 1 });
-  const db = cluster.node(1);
-  await using sent = await partlySent(db, true);
-  const { bank, third, single, second, deliver } = sent;
-  await second.stop();
-  await db.erase(prefix);
-  expect(await bank.call(staying, "own", { timeoutMs: 60_000 })).toEqual(["none"]);
-  await deliver(third);
-  await using _restarted = await bank.serve(third, single(), quiet);
-  expect(await bank.call(third, "own", { timeoutMs: 60_000 })).toEqual(["none"]);
-  const replayed = single();
-  await using _replay = await bank.serve(third, replayed, quiet);
-  await cluster.sleep(2_000);
-  expect(replayed.seen).toEqual(["none"]);
-});
-
-slow.test("a value that arrives while the erase tells the partners applies at none", async () => {
-  await using cluster = await start({ fra: 1 });
-  const db = cluster.node(1);
-  await using sent = await partlySent(db, true);
-  const { bank, third, deliver } = sent;
-  const unlisten = onMark((name) => name === "erase: has fenced the partners" && void deliver(third));
-  await db.erase(prefix).finally(unlisten);
-  const { records } = await db.log(`${third}/commands`).read();
-  expect(records.map((record) => JSON.parse(record.text()))).toContainEqual(
-    expect.objectContaining({ from: leaving, value: 1 }),
-  );
-  for (const name of [staying, third]) {
-    expect(await bank.call(name, "own", { timeoutMs: 60_000 })).toEqual(["none"]);
-  }
-});
-
 slow.test("partners that a full disk has kept waiting get the same value when the erase is repeated", async () => {
   await using cluster = await start({ fra: 1 });
   const db = cluster.node(1);
@@ -180,6 +140,23 @@ slow.test("partners that a full disk has kept waiting get the same value when th
   await cluster.sleep(2_000);
   await db.erase(prefix);
   expect(await sent.bank.call(sent.third, "own", { timeoutMs: 60_000 })).toEqual([1]);
+});
+
+slow.test("the first value in a partner's log applies after an erase too, as in the library of 0.5.0", async () => {
+  await using cluster = await start({ fra: 1 });
+  const db = cluster.node(1);
+  const all = [...both, "tenant/6/bank"];
+  const bank = stateMachine<string, unknown[]>(db, { partitions: all });
+  for (const name of all) await (await bank.serve(name, recorder(), quiet)).stop();
+  await failure(bank.call(all, "transfer", { timeoutMs: 500 }));
+  await db.erase(prefix);
+  const commands = db.log(`${staying}/commands`);
+  const [command] = (await commands.read({ rawTimes: true })).records;
+  const of = `${JSON.parse(command!.text()).id}@${command!.appendedAtMs}`;
+  await commands.append(JSON.stringify({ kind: "value", of, round: 0, from: leaving, value: "late" }));
+  await using _staying = await bank.serve(staying, recorder(), quiet);
+  await using _third = await bank.serve(all[2]!, recorder(), quiet);
+  expect(await bank.call(staying, "own", { timeoutMs: 60_000 })).toEqual(["late", "none"]);
 });
 
 slow.test("a partner gets no value of a command that it has only copied", async () => {
@@ -201,28 +178,24 @@ slow.test("a partner gets no value of a command that it has only copied", async 
   );
   await db.erase(prefix);
   const { records } = await db.log("tenant/6/bank/commands").read();
-  expect(records.map((record) => JSON.parse(record.text()).of)).toEqual([undefined, "erasing", "erased"]);
+  expect(records.map((record) => JSON.parse(record.text()).of)).toEqual([undefined, "erased"]);
 });
 
 slow.test("if the log that had that value is trimmed, the other waits for its operator", async () => {
   await using cluster = await start({ fra: 1 });
   const db = cluster.node(1);
   await using sent = await partlySent(db);
-  const { bank, third, single, first } = sent;
+  const { bank, third, first } = sent;
   await first.snapshot();
   await failure(bank.call([leaving, third], "transfer", { timeoutMs: 500 }));
   await db.log(`${staying}/commands`).trim(first.offset - 1);
   expect((await db.erase(prefix)).warnings?.at(-1)?.text).toContain("follow the advice that its calls get");
   const { message } = await failure(bank.call(third, "own", { timeoutMs: 120_000 }));
-  // A new replica would respond with an empty value, although the other partition had one.
-  await db.log(`${leaving}/commands`).create();
-  await using _new = await bank.serve(leaving, single(), quiet);
-  await failure(bank.call(third, "own", { timeoutMs: 300_000 }));
-  await _new.stop();
-  expect(message).toContain("was erased");
   expect((await cluster.carillon(1, /carillon (machine skip .* --force)/.exec(message)![1]!.split(" "))).code)
     .toBe(0);
-  // The command after the skipped one continues.
+  // The command after the skipped one has waited too.
+  await cluster.sleep(10_000);
+  await db.erase(prefix);
   expect(await bank.call(third, "own", { timeoutMs: 120_000 })).toEqual(["none"]);
 });
 
