@@ -45,8 +45,10 @@ export class InheritedFiles {
     const covered = [...this.groups];
     return (kept) => {
       for (const [group, files] of covered) {
-        for (const [one, major] of majors) if (one === group) files.through = Math.max(files.through, major);
-        files.unerased = [];
+        // The erasure has left the logs of the other groups as they were.
+        for (const [one, major] of majors) {
+          if (one === group) Object.assign(files, { through: Math.max(files.through, major), unerased: [] });
+        }
         if (!kept.includes(group) && this.groups.get(group) === files) this.groups.delete(group);
       }
     };

@@ -124,7 +124,7 @@ export class ErasureLedger {
       const { through = purge, unerased = purgedIn(ranges) } = facts?.inherited?.[group] ?? {};
       const asked = this.#asked.get(group) ?? 0;
       this.inherited.add(group, {
-        through: facts?.logs === undefined ? 0 : Math.max(through, asked),
+        through: (facts?.logs ?? facts?.inherited) === undefined ? 0 : Math.max(through, asked),
         unerased,
       });
     }
@@ -339,7 +339,8 @@ export class ErasureLedger {
         this.backlogs,
         ([group, backlog]) => [group, this.#leftBy(group, backlog)] as const,
       );
-      const inherited = Object.fromEntries([...former, ...own.filter(([, { through }]) => through > 0)]);
+      const known = [...former, ...own.filter(([, { through }]) => through > 0)];
+      const inherited = known.length > 0 ? Object.fromEntries(known) : undefined;
       const logs = Object.fromEntries(ofLogs.map(([group, backlog]) => [group, backlog.stored()]));
       await disk.replace(
         file,
