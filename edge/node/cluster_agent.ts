@@ -45,7 +45,7 @@ import { FirstConfiguration } from "./membership/first_configuration.ts";
 import type { OwnIdentity } from "./membership/identity.ts";
 import { Erasures } from "./services/erasures.ts";
 import { LeftReplicas } from "./services/left_replicas.ts";
-import { watchNewLogs } from "../cluster/controllers/new_logs.ts";
+import { fencePrefix } from "../../services/dispatch/logs/fence.ts";
 import type { PublicKeys } from "./options.ts";
 import { PeerReports, type Reporter } from "./membership/peer_reports.ts";
 import { removed, type ResolvedOptions } from "./resolve.ts";
@@ -218,6 +218,7 @@ export class ClusterAgent {
       makeCheckpoints: () => checkpoints.makeAll(),
       logsIn,
       homesOf,
+      fencePrefix: (prefix, movedIn) => fencePrefix(services.context, prefix, movedIn),
       balancer: this.balancing,
       watchMove: (step, attempt) => this.unmet.moves.watch(step, attempt),
       newAttempt: () => runtime.entropy() || 1,
@@ -309,7 +310,7 @@ export class ClusterAgent {
     }
     // This node may have exited before freeing the space of a group that it no longer replicates.
     if (resolved.document !== null) void checkpoints.forgetOthers();
-    watchNewLogs(services.context, (name, home) => void this.#placer?.checkNewLog(name, home));
+    services.context.onLogPlaced.add((name, home) => void this.#placer?.checkNewLog(name, home));
     services.context.adopters.add(() => this.#catchUp());
     this.health.start();
     if (this.whyClosed === null) this.#compareFile();

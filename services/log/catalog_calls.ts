@@ -55,6 +55,8 @@ export interface CatalogCommand {
   readonly bytes: Uint8Array;
   readonly what: () => string;
   readonly options: IdempotentOptions | undefined;
+  /** See `Command`. */
+  readonly isNew?: boolean;
   /** Called right before each proposal; may throw. */
   readonly check?: () => void;
 }
@@ -62,10 +64,10 @@ export interface CatalogCommand {
 /** Orders a catalog command. The reply's position always refers to a user group. */
 export async function orderInCatalog<R extends { readonly kind: string }>(
   context: Context,
-  { bytes, what, options, check }: CatalogCommand,
+  { bytes, what, options, isNew = false, check }: CatalogCommand,
 ): Promise<Reply<Exclude<R, BadRequest | Moved>>> {
   type Done = Reply<Exclude<R, BadRequest | Moved>>;
-  const command = { service: catalogService, bytes, what };
+  const command = { service: catalogService, bytes, what, isNew };
   if (!hasLeftFirstGroup(context)) {
     check?.();
     const reply = await order<R>(context, { ...command, group: context.replicas.firstGroup!, options });

@@ -1,6 +1,6 @@
 /**
- * Keeps logs out of a group that is being removed, even if their creator has an old configuration
- * (docs/design/placement.md#removing-a-group).
+ * Keeps logs out of a group that is being removed, or that their prefix has left, even if their creator has an old configuration
+ * (docs/design/placement.md#removing-a-group and docs/design/placement.md#move-jobs).
  *
  * A fence has the version of its configuration, and a creator that sees the group open in a later version lifts it. So a late
  * fence cannot close a group permanently.
@@ -8,8 +8,10 @@
 import { mark } from "../../core/mark.ts";
 import { errorFrom } from "../../core/reasons.ts";
 import { groupName, isOpen, type Topology } from "../../core/topology.ts";
+import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
-import { type CatalogResult, encodeFence, type Fenced } from "../machines/log/catalog.ts";
+import { ready } from "../call/ready.ts";
+import { type CatalogResult, encodeFence, type Fenced, type Outdated } from "../machines/log/catalog.ts";
 
 export type Configuration = Topology & { readonly version?: number };
 
@@ -17,7 +19,7 @@ export type Configuration = Topology & { readonly version?: number };
  * Orders a command of the catalog through `order`. It lifts the fence of a group that has opened again, and throws `joining`
  * for any other.
  */
-export async function pastFence<Result extends CatalogResult>(
+export async function pastFence<Result extends CatalogResult | Outdated>(
   { orderer: { topology } }: Context,
   bytes: Uint8Array,
   what: () => string,
@@ -41,6 +43,16 @@ export async function pastFence<Result extends CatalogResult>(
     MARK: mark?.("group removal: the fence of a reopened group is lifted", true, group);
     await order(encodeFence(group, rankOf(topology), false));
   }
+}
+
+/** Resolves when this node has every earlier change of the configuration, and of the command level. */
+export async function readConfiguration(
+  context: Context,
+  what: () => string,
+  options: CallOptions | undefined,
+): Promise<void> {
+  await ready(context, context.replicas.ownCatalog().replica, options, what);
+  for (const adopt of context.adopters) await adopt();
 }
 
 /** Orders the configurations of a cluster. A recovery may lose versions, so its epoch comes first. */

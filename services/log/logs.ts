@@ -13,18 +13,27 @@ import { createWithinQuotas } from "../call/quotas/new_log.ts";
 import { ready } from "../call/ready.ts";
 import type { BadRequest } from "../machines/machine.ts";
 import { parseValue } from "../call/arguments/values.ts";
-import { type CatalogResult, encodeCreate, encodeReplace, type Fenced } from "../machines/log/catalog.ts";
+import {
+  type CatalogResult,
+  encodeCreate,
+  encodeCreateRanked,
+  encodeReplace,
+  type Fenced,
+  type Outdated,
+} from "../machines/log/catalog.ts";
 import { hasLeftFirstGroup, orderInCatalog, readCatalog } from "./catalog_calls.ts";
 import { generationOf, type Homed, plainName, storedName } from "../machines/log/command.ts";
 import { type Found, hasArrived, isLost, knownLog, withoutConsistency } from "./find.ts";
-import { isPlacedLikeKey } from "./placement.ts";
+import { defaultGroup, isPlacedLikeKey } from "./placement.ts";
 import { retentionOf } from "./retain.ts";
 import { timeOfMajor } from "../machines/log/time.ts";
 import { parseRetention } from "./arguments.ts";
 import { pastMs } from "../call/time.ts";
 import { untilBegun } from "../call/ordering/new_groups.ts";
 import { awaitsConsumer } from "./consumers.ts";
-import { pastFence } from "./fences.ts";
+import { pastFence, rankOf, readConfiguration } from "./fences.ts";
+
+type Listing = Exclude<CatalogResult, BadRequest>;
 
 export class Logs {
   readonly context: Context;
@@ -35,7 +44,7 @@ export class Logs {
 
   /**
    * Adds a log to the catalog unless it is listed. The caller checks with its group whether it has been
-   * deleted.
+   * deleted. Returns null if the log belongs at the key of its name, and that has left `home`.
    */
   async list(
     name: string,
@@ -43,7 +52,7 @@ export class Logs {
     what: () => string,
     options: (LogSettings & CallOptions) | undefined,
     purpose?: "completion",
-  ): Promise<Exclude<CatalogResult, BadRequest>> {
+  ): Promise<Listing | null> {
     const { context } = this;
     const isChosen = options?.group !== undefined;
     // Programs create their logs at every start. That must not wait for the configuration group, which spans
@@ -56,10 +65,7 @@ export class Logs {
     if (isUsable && hasLeftFirstGroup(context) && options?.strict !== true) {
       return { kind: "found", home: known.home, generation: generationOf(known.name), created: false };
     }
-    const isAtKey = !isChosen && purpose === undefined && isPlacedLikeKey(name);
-    const bytes = replaces
-      ? encodeReplace(name, known!.home, home, isChosen)
-      : encodeCreate(name, home, isChosen, isAtKey);
+    const isAtKey = !isChosen && !replaces && purpose === undefined && isPlacedLikeKey(name);
     const check = (): void => {
       context.restoreGate.check([home], what);
       if (!isOpen(context.orderer.topology, home)) context.replicas.log(home);
@@ -69,14 +75,34 @@ export class Logs {
     if (mayRepeatTimes(context, name)) {
       await new Promise<void>((resolve) => context.after(nextMillisecondMs, resolve));
     }
-    const create = (): Promise<Exclude<CatalogResult, BadRequest>> =>
-      pastFence<Exclude<CatalogResult, BadRequest>>(
+    const order = (bytes: Uint8Array, isNew: boolean): Promise<Listing | Outdated> =>
+      pastFence<Listing | Outdated>(
         context,
         bytes,
         what,
         async (bytes) =>
-          (await orderInCatalog<CatalogResult | Fenced>(context, { bytes, what, options, check })).result,
+          (await orderInCatalog<Listing | Fenced | Outdated>(context, { bytes, what, options, isNew, check }))
+            .result,
       );
+    const create = async (): Promise<Listing | null> => {
+      // No move can fence its prefix before the upgrade is finished.
+      let mustRead = isAtKey && !context.upgraded.isFinished && hasLeftFirstGroup(context);
+      for (let passed = 0;; mustRead = true) {
+        if (mustRead) await readConfiguration(context, what, withoutConsistency(options));
+        if (isAtKey && defaultGroup(context, name) !== home) return null;
+        const isRanked = isAtKey && (passed > 0 || context.replicas.catalog().machine.rankRequired(name) > 0);
+        const bytes = replaces
+          ? encodeReplace(name, known!.home, home, isChosen)
+          : isRanked
+          ? encodeCreateRanked(name, home, Math.max(passed, rankOf(context.orderer.topology)))
+          : encodeCreate(name, home, isChosen, isAtKey);
+        const result = await order(bytes, isRanked);
+        if (result.kind !== "stale") return result;
+        MARK: mark?.("job: the catalog refuses a late log", true, home);
+        // A configuration that is read after a fence is recent enough for it, even if a recovery has lost versions.
+        passed = result.rank;
+      }
+    };
     if (!context.obeysQuotas || !context.quotas.rules.covers(name)) return await create();
     const catchUp = (waiting: CallOptions): Promise<unknown> => readCatalog(context, waiting, what);
     return await createWithinQuotas(
@@ -89,7 +115,7 @@ export class Logs {
 
   /** Lists a log in a group, which this node need not replicate, unless it is listed in any. */
   async listIn(name: string, home: GroupId, options: CallOptions | undefined): Promise<Homed> {
-    const result = await this.list(name, home, () => `create log "${name}"`, options, "completion");
+    const result = (await this.list(name, home, () => `create log "${name}"`, options, "completion"))!;
     return knownLog(this.context, name) ?? { name: storedName(name, result.generation), home: result.home };
   }
 

@@ -12,6 +12,7 @@ import { mark } from "../../../core/mark.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import { isNewGroup, metaId } from "../../../core/topology.ts";
 import { lostIn, type NodeView } from "../../../core/view.ts";
+import type { ReadOptions } from "../../../services/api.ts";
 import { MoveFailure } from "../../../services/call/ordering/move_steps.ts";
 import type { LogSelection } from "../../../services/log/selection.ts";
 import { textBinary } from "../../../services/memory/text.ts";
@@ -45,7 +46,9 @@ export interface MoveDriverOptions {
     "moveKeys" | "clearKeys" | "reclaimKeys" | "discardKeys" | "logMover"
   >;
   /** The groups that have some of these logs. */
-  readonly homesOf?: (selection: LogSelection) => Promise<readonly GroupId[]>;
+  readonly homesOf?: (selection: LogSelection, options?: ReadOptions) => Promise<readonly GroupId[]>;
+  /** Call this after the keys have moved, and before the last look for their logs. */
+  readonly fencePrefix?: (prefix: string, movedIn: ClusterDocument) => Promise<ReadOptions>;
   /** Returns an unpredictable number from 1 to 2^32 - 1. */
   readonly newAttempt: () => number;
   readonly log: (sentence: string) => void;
@@ -129,13 +132,14 @@ export class MoveDriver {
     for (const job of jobsAtLogs(newest)) {
       // The node that cleans up after its keys commits both changes together.
       const near = [job.lastSource ?? job.target, metaId].find((id) => coordinatorIn(view, id) !== 0);
-      if (near !== undefined && drives([near])) yield [`job ${job.id}`, () => this.#findLogs(job)];
+      if (near !== undefined && drives([near])) yield [`job ${job.id}`, () => this.#findLogs(job, newest)];
     }
   }
 
-  async #findLogs(job: MoveJob): Promise<void> {
-    const { configStore, homesOf, view } = this.#options;
-    const homes = await homesOf?.({ prefix: job.logs! }) ?? [];
+  async #findLogs(job: MoveJob, document: ClusterDocument): Promise<void> {
+    const { configStore, fencePrefix, homesOf, view } = this.#options;
+    const afterFence = await fencePrefix?.(job.logs!, document);
+    const homes = await homesOf?.({ prefix: job.logs! }, afterFence) ?? [];
     MARK: mark?.("job: has listed its logs", true, job.target);
     await configStore.change(settleLogs(job, homes, lostIn(view())), { actor: "reconciler" });
   }
@@ -282,7 +286,7 @@ export class MoveDriver {
   }
 
   #logSteps(document: ClusterDocument, move: LogMove): Steps {
-    const { services: { logMover }, view, configStore } = this.#options;
+    const { services: { logMover }, view, configStore, fencePrefix } = this.#options;
     const { number, selection, source, target } = move;
     const task = {
       number,
@@ -305,6 +309,11 @@ export class MoveDriver {
       reclaim: () => logMover.reclaim(task),
       discard: () => logMover.discard(task),
       async end(seen) {
+        // Unless its job looks for the logs afterwards, this is the last look.
+        const isFinal = !seen.moveJobs?.some(({ id, logs }) => id === move.job && logs !== undefined);
+        if (move.withKeys && !move.isLast && isFinal && "prefix" in selection) {
+          await fencePrefix?.(selection.prefix, seen);
+        }
         const hasMore = move.stage !== "reclaimed" &&
           (await logMover.list(selection, { group: source, limit: 1 })).length > 0;
         return endBatch(batchIn(seen, number)!, hasMore);

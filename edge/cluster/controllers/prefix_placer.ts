@@ -160,8 +160,8 @@ export class PrefixPlacer {
   }
 
   /**
-   * Call this after creating a log in the group that had the key of its name. A job that moves the key reads the catalog
-   * after the key has moved, and this reads the key's owner after the log is in the catalog. So one of them sees the other.
+   * Call this after creating a log in the group that had the key of its name. It covers the moves that set no fence in the
+   * catalog: those of keys alone, and all during an upgrade (docs/design/placement.md#move-jobs).
    */
   async checkNewLog(name: string, home: GroupId): Promise<void> {
     const { configStore, topology, homesOf, after, lost } = this.#options;

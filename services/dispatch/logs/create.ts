@@ -62,6 +62,7 @@ export async function createLog(
   if (context.keySpace.isShort) await refuseNewLog(context, name, home, what, options);
   const result = await listedElsewhere(context, name, home, what, options) ??
     await logs.list(name, home, what, options);
+  if (result === null) return await createLog(context, name, options);
   const isNew = result.kind === "found" && result.created;
   if (isNew && options?.group === undefined && isPlacedLikeKey(name)) {
     for (const listener of context.onLogPlaced) listener(name, home);

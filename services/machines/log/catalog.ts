@@ -16,6 +16,8 @@
  *   fence:  10 · group u16 · 2 × the rank of a configuration + (the group is closed in it: 1), 7 bytes
  *   sweep:  11 · floor 7 bytes · length u8 · the first name to visit
  *   create at key: 12 · as create, for a log that is placed like the key of its name
+ *   create at key, ranked: 13 · the rank of the creator's configuration 7 bytes · as create
+ *   fence prefix: 14 · the rank of a configuration 7 bytes · length u8 · prefix
  *
  * `remove` follows the deletion in the home group, and `generation` identifies the log; see `storedName`. `which`
  * changes nothing. Its result is stored under the idempotency key of a deletion, so that a retry refers to the same
@@ -42,6 +44,7 @@ import {
   fenceName,
   floorName,
   homedOf,
+  prefixFenceNames,
   readEntry,
   readRetention,
   retentionBytes,
@@ -69,6 +72,8 @@ export const opReplace = 9;
 export const opCreateAtKey = 12;
 export const opFence = 10;
 export const opSweep = 11;
+export const opCreateRanked = 13;
+export const opFencePrefix = 14;
 
 const entriesPerSweep = 2_000;
 
@@ -79,6 +84,12 @@ export type SweepResult = { readonly kind: "swept"; readonly next: string | null
 export interface Fenced {
   readonly kind: "fenced";
   readonly group: GroupId;
+  readonly rank: number;
+}
+
+/** The key of the name may have moved in a configuration of up to this rank, which the creator lacks. No log was created. */
+export interface Outdated {
+  readonly kind: "stale";
   readonly rank: number;
 }
 
@@ -125,6 +136,13 @@ export function encodeCreate(name: string, home: GroupId, strict: boolean, isAtK
   return writer.u8(isAtKey ? opCreateAtKey : opCreate).u8(strict ? 1 : 0).u16(home).u8(name.length).binary(
     name,
   ).out;
+}
+
+/** Like a creation at the key of the name, whose owner is `home` in the configuration of this rank. */
+export function encodeCreateRanked(name: string, home: GroupId, rank: number): Uint8Array {
+  const writer = new Writer(headerBytes + 12 + name.length);
+  writer.at = headerBytes;
+  return writer.u8(opCreateRanked).u53(rank).u8(0).u16(home).u8(name.length).binary(name).out;
 }
 
 /** Like a creation, which first removes a log of this name in the `lost` group. The name is never free in between. */
@@ -186,6 +204,13 @@ export function encodeFence(group: GroupId, rank: number, isClosed: boolean): Ui
   return writer.u8(opFence).u16(group).u53(2 * rank + (isClosed ? 1 : 0)).out;
 }
 
+/** The highest rank prevails here too. */
+export function encodeFencePrefix(prefix: string, rank: number): Uint8Array {
+  const writer = new Writer(headerBytes + 9 + prefix.length);
+  writer.at = headerBytes;
+  return writer.u8(opFencePrefix).u53(rank).u8(prefix.length).binary(prefix).out;
+}
+
 /** Raises the floor, and removes the entries of deleted logs that it makes redundant from one page. */
 export function encodeSweepCatalog(floor: number, from: string): Uint8Array {
   const writer = new Writer(headerBytes + 9 + from.length);
@@ -226,8 +251,6 @@ export class Catalog implements Machine {
   #state: CatalogState;
   /** A call looks its log up several times. */
   #recent: CatalogEntry | undefined;
-  /** Called inside `apply` for a new log that should be where the key of its name is. */
-  onPlaced: (name: string, home: GroupId, position: Position) => void = () => {};
   readonly #isTarget: boolean;
   /** Only a checkpoint of the cluster's own group may leave the catalog out. */
   readonly clear?: (position: Position, files: DataFiles) => void;
@@ -251,7 +274,7 @@ export class Catalog implements Machine {
   }
 
   apply(
-    position: Position,
+    _position: Position,
     reader: Reader,
   ):
     | CatalogResult
@@ -264,6 +287,7 @@ export class Catalog implements Machine {
     | FenceResult
     | SweepResult
     | Fenced
+    | Outdated
     | Moved {
     const op = reader.u8();
     if (op === opSeal) return this.#seal(reader);
@@ -274,13 +298,15 @@ export class Catalog implements Machine {
     if (op === opRemove) return this.#remove(reader);
     if (op === opWhich) return this.#which(reader);
     if (op === opRehome) return this.#rehome(reader);
-    if (op === opFence) return this.#fence(reader);
+    if (op === opFence || op === opFencePrefix) return this.#fence(op, reader);
     if (op === opSweep) return this.#sweep(reader);
-    return this.#create(op, position, reader);
+    return this.#create(op, reader);
   }
 
-  #fence(reader: Reader): FenceResult {
-    const [name, value] = [fenceName(reader.u16()), reader.u53()];
+  #fence(op: number, reader: Reader): FenceResult {
+    const group = op === opFence ? reader.u16() : null;
+    const value = reader.u53();
+    const name = group === null ? prefixFenceNames(reader.binary(reader.u8())).at(-1)! : fenceName(group);
     if (!reader.done) return badRequest;
     if (value > this.#generation(name)) this.#set({ name, home: 0, retention: null, generations: value });
     return { kind: "noted" };
@@ -342,8 +368,15 @@ export class Catalog implements Machine {
     return entries;
   }
 
-  #create(op: number, position: Position, reader: Reader): CatalogResult | Fenced {
-    if (op !== opCreate && op !== opCreateAtKey && op !== opReplace) return badRequest;
+  /** The lowest rank of a configuration by which a new log may be placed at the key of this name. */
+  rankRequired(name: string): number {
+    return Math.max(...prefixFenceNames(name).map((fence) => this.#generation(fence)));
+  }
+
+  #create(op: number, reader: Reader): CatalogResult | Fenced | Outdated {
+    const isAtKey = op === opCreateAtKey || op === opCreateRanked;
+    if (op !== opCreate && !isAtKey && op !== opReplace) return badRequest;
+    const rank = op === opCreateRanked ? reader.u53() : 0;
     const lost = op === opReplace ? reader.u16() : null;
     const strict = reader.u8();
     const home = reader.u16();
@@ -351,13 +384,14 @@ export class Catalog implements Machine {
     if (strict > 1 || home === 0 || !reader.done || !logName.test(name)) return badRequest;
     const fence = this.#generation(fenceName(home));
     const isUnlisted = (this.home(name) ?? lost) === lost;
+    const required = isUnlisted && isAtKey ? this.rankRequired(name) : 0;
+    if (rank < required) return { kind: "stale", rank: required };
     if (isUnlisted && fence % 2 === 1) return { kind: "fenced", group: home, rank: (fence - 1) / 2 };
     if (this.home(name) === lost) this.#unlist(name);
     const existing = this.home(name);
     const generation = this.generation(name);
     if (existing === undefined) {
       this.#set({ name, home, retention: null, generations: generation });
-      if (op === opCreateAtKey) this.onPlaced(name, home, position);
       return { kind: "found", home, generation, created: true };
     }
     // A program that names the group at every start must keep working after an operator has moved its log.

@@ -10,7 +10,7 @@
  * A deleted log has home 0. In checkpoint version 2, an entry ends after the group. From version 5, the entries are items of
  * the data files instead.
  *
- * The fence of a group is stored like a deleted log, with its value as the number of deletions. So it is
+ * The fence of a group or prefix is stored like a deleted log, with its value as the number of deletions. So it is
  * checkpointed, compared and moved with the rest.
  */
 import type { GroupId } from "../../../core/ids.ts";
@@ -71,6 +71,19 @@ export function fenceName(group: GroupId): string {
 
 /** Stored like a fence: the lowest generation of any log that is created from now on. */
 export const floorName: string = fenceName(0);
+
+/** Prefixes share this many fences, so that tenants cost no state. That can only make a creator read the configuration again. */
+const prefixFences = 1_021;
+
+/** The fences of all prefixes of `name`, from the empty one to the whole name. Their numbers follow those of all groups. */
+export function prefixFenceNames(name: string): readonly string[] {
+  const slots = [0];
+  for (let at = 0; at < name.length; at++) {
+    slots.push((slots[at]! * 131 + name.charCodeAt(at)) % prefixFences);
+  }
+  // Every name has the empty prefix, so that one shares its fence with no other.
+  return slots.map((slot, length) => fenceName(2 ** 16 + (length === 0 ? prefixFences : slot)));
+}
 
 /** The log must not be deleted. */
 export function homedOf({ name, home, generations, moved }: CatalogEntry): Homed {

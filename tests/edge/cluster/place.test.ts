@@ -5,9 +5,11 @@ import { mayBePlacedSince, withLastJob } from "../../../edge/cluster/changes/las
 import { type ClusterDocument, withMeta } from "../../../edge/cluster/document/document.ts";
 import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { type CarillonWithAdmin, open, type Placement } from "../../../mod.ts";
+import { baseLevel, currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { MoveMismatch } from "../../../services/call/ordering/move_steps.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
+import { atLevel } from "../../harness/held.ts";
 import { reaching } from "../../harness/marks.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
@@ -175,42 +177,86 @@ slow.test(
   }),
 );
 
-for (
-  const [checker, title] of [
-    [
-      "creator",
-      "a log follows its prefix although its creator learns of the move only after the job has ended",
-    ],
-    ["voter", "a log follows its prefix although its creator never checks it"],
-  ] as const
-) {
-  slow.test(
-    title,
-    reaching(["job: has missed a new log"], async () => {
-      const regions = [{ name: "fra" }, { name: "sin" }];
-      await using cluster = await Cluster.start(
-        withMeta(parseCluster({ nodes: nodesIn({ fra: 3, sin: 1 }), regions })),
-      );
-      await cluster.settled();
-      await cluster.node(1).place("t/1/", "sin");
-      await cluster.node(3).log("first").create();
-      if (checker === "voter") cluster.control(3).placer!.close();
-      const catalogs = [1, 2, 3, 4].flatMap((
-        node,
-      ) => [...cluster.at(node).context.replicas.catalogs.values()]);
-      if (checker === "creator") { for (const { machine } of catalogs) machine.onPlaced = () => {}; }
-      const heal = cluster.partition([3]);
-      const creating = cluster.node(3).log("t/2/late").create();
-      await cluster.node(1).place("t/2/", "sin");
-      heal();
-      expect((await creating).created).toBe(true);
-      await until(
-        "the log has followed",
-        async () => (await cluster.node(1).locate("t/2/")).region === "sin",
-      );
-    }),
+/** Node 3 is a replica of fra that the others can do without. */
+async function startWithSpare(level: number = currentLevel): Promise<Cluster> {
+  const regions = [{ name: "fra" }, { name: "sin" }];
+  const cluster = await Cluster.start(
+    withMeta(parseCluster({ nodes: nodesIn({ fra: 3, sin: 1 }), regions })),
+    atLevel(level),
   );
+  await cluster.settled(level);
+  await cluster.node(1).place("t/1/", "sin");
+  await cluster.node(3).log("first").create();
+  return cluster;
 }
+
+function withoutChecks(cluster: Cluster): void {
+  for (const node of [1, 2, 3, 4]) cluster.control(node).placer!.checkNewLog = () => Promise.resolve();
+}
+
+slow.test(
+  "a late creation lands at its moved prefix although no node checks it, unless it names a group",
+  reaching(["job: the catalog refuses a late log"], async () => {
+    await using cluster = await startWithSpare();
+    withoutChecks(cluster);
+    await cluster.node(1).place("t/3/", "sin");
+    await cluster.node(1).place("t/3/", "fra");
+    await cluster.sleep(100);
+    const heal = cluster.partition([3]);
+    // The creator knows an earlier fence of the second prefix, and none of the first.
+    const creating = Promise.all([
+      cluster.node(3).log("t/2/late").create(),
+      cluster.node(3).log("t/3/late").create(),
+      cluster.node(3).log("t/2/chosen").create({ group: "fra" }),
+    ]);
+    await Promise.all(["t/2/", "t/3/"].map((prefix) => cluster.node(1).place(prefix, "sin")));
+    heal();
+    expect((await creating).map(({ created, group }) => created && group)).toEqual(["sin", "sin", "fra"]);
+  }),
+);
+
+slow.test("a creation that is ordered after its call has timed out leaves no log behind", async () => {
+  await using cluster = await startWithSpare();
+  withoutChecks(cluster);
+  const heal = cluster.partition([3]);
+  await failure(cluster.node(3).log("t/2/late").create({ timeoutMs: 100 }));
+  await cluster.node(1).place("t/2/", "sin");
+  heal();
+  await cluster.sleep(3_000);
+  expect((await cluster.node(1).locate("t/2/")).homes).toEqual([sin]);
+});
+
+slow.test("the removal of a region fences the logs that it takes along", async () => {
+  await using cluster = await startWithSpare();
+  await cluster.node(1).admin.removeRegion("sin", { to: "fra" });
+  const { machine } = cluster.at(1).context.replicas.catalog();
+  await until("all names are fenced", () => machine.rankRequired("other/log") > 0);
+});
+
+slow.test("during an upgrade, a prefix moves without a fence, and an isolated creator notices", async () => {
+  await using cluster = await startWithSpare(baseLevel);
+  withoutChecks(cluster);
+  const heal = cluster.partition([3]);
+  const creating = cluster.node(3).log("t/2/late").create();
+  await cluster.node(1).place("t/2/", "sin");
+  heal();
+  expect((await creating).group).toBe("sin");
+  expect(cluster.at(1).context.replicas.catalog().machine.rankRequired("t/2/late")).toBe(0);
+});
+
+slow.test(
+  "a log follows its key although its creator learns of a move of keys alone only after its end",
+  reaching(["job: has missed a new log"], async () => {
+    await using cluster = await startWithSpare();
+    const heal = cluster.partition([3]);
+    const creating = cluster.node(3).log("t/2/late").create();
+    await cluster.node(1).admin.moveKeys("sin", { from: "t/2/", to: "t/3" });
+    await until("the keys have moved", () => cluster.control(1).config().moveJobs === undefined);
+    heal();
+    expect((await creating).created).toBe(true);
+    await until("the log has followed", async () => (await cluster.node(1).locate("t/2/")).region === "sin");
+  }),
+);
 
 slow.test.each(["times out", "loses its node"])(
   "a poll that %s does not undo a later placement",
