@@ -150,12 +150,15 @@ function logsOf(
     if (summary !== undefined) return summary.log?.isDeleted === true;
     return log.generation < (byGroup.get(log.group)?.floor ?? 0);
   };
+  const lacking = topology.groups.find(({ name, spans }) => spans.length === 0 && !byGroup.has(name))?.name;
   for (const log of after) {
     const known = newest.get(log.name);
-    // A log that existed at the position is kept, even if its name has been reused since.
-    const yields = known === undefined || known.generation === log.generation || isDeleted(known) ||
-      !byGroup.has(known.group);
-    if (yields && log.generation >= (known?.generation ?? 0)) newest.set(log.name, log);
+    const step = log.generation - (known?.generation ?? -1);
+    // A log that may have existed at the position is kept, even if its name has been reused since.
+    if (step < 0 || step > 0 && known !== undefined && !isDeleted(known)) continue;
+    // A group without a view may have had a generation that neither listing shows.
+    const group = step > 1 && byGroup.has(log.group) ? lacking ?? log.group : log.group;
+    newest.set(log.name, { ...log, group });
   }
   const existing = [...newest.values()].filter((log) => !isDeleted(log)).sort((a, b) =>
     a.name < b.name ? -1 : 1

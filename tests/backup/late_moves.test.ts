@@ -32,6 +32,31 @@ test("a log that is created in a missing group during the backup, and then leave
     expect([logs, missing!.logs]).toEqual([[], [{ name: "orders", group: "b" }]]);
   }));
 
+test("a log of a missing group is listed as missing, although its name is reused after the position", () =>
+  inCluster(async (cluster) => {
+    await writeLog(cluster, "b");
+    const { logs, missing } = await backupWithoutN2(cluster, () => recreateLog(cluster, "a"));
+    expect([logs, missing!.logs]).toEqual([[], [{ name: "orders", group: "b" }]]);
+  }));
+
+test("a log that is created in a missing group during the backup, and then replaced, is listed as missing", () =>
+  inCluster(async (cluster) => {
+    await cluster.sleep(1_000);
+    const [{ logs, missing }] = await Promise.all([
+      backupWithoutN2(cluster, () => recreateLog(cluster, "a")),
+      cluster.sleep(10).then(() => writeLog(cluster, "b")),
+    ]);
+    expect([logs, missing!.logs]).toEqual([[], [{ name: "orders", group: "b" }]]);
+  }));
+
+test("a log that has replaced one of a missing group before the backup is saved, even if it is empty", () =>
+  inCluster(async (cluster) => {
+    await writeLog(cluster, "b");
+    await recreateLog(cluster, "a");
+    expect(await backupWithoutN2(cluster, () => Promise.resolve()))
+      .toMatchObject({ logs: [{ name: "orders", group: "a", next: 0 }], missing: { logs: [] } });
+  }));
+
 test("keys that leave a missing group after the position are listed as missing", () =>
   inCluster(async (cluster) => {
     await cluster.at(2).kv.put("b/1", "");
@@ -92,6 +117,11 @@ async function writeLog(cluster: Cluster, group: string): Promise<void> {
   await log.create({ group });
   await log.append("first");
   await cluster.sleep(100);
+}
+
+async function recreateLog(cluster: Cluster, group: string): Promise<void> {
+  await cluster.at(2).log("orders").delete();
+  await cluster.at(1).log("orders").create({ group });
 }
 
 async function moveLog(cluster: Cluster, target: string): Promise<void> {
