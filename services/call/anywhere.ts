@@ -52,7 +52,7 @@ export interface Failure {
   /** The id of the attempt. */
   readonly job: string;
   readonly failures: string;
-  /** What the dead-letter log has yet to get. */
+  /** The dead letter. */
   readonly records: readonly Content[];
 }
 

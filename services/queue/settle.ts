@@ -11,12 +11,9 @@ import { followingRedirects } from "../call/peers/redirects.ts";
 import { areShards } from "../erasure/residency.ts";
 import { find, findToRead, type Found, knownLog, orderAnywhere, withoutConsistency } from "../log/find.ts";
 import type { Logs } from "../log/logs.ts";
-import { binaryBytes } from "../memory/bytes.ts";
 import type { Content } from "../memory/content.ts";
-import { Hash } from "../memory/hash.ts";
-import { toBase64Url } from "../memory/text.ts";
 import { queueService } from "../machines/command.ts";
-import { encodeAppend, generationOf, type Homed, plainName } from "../machines/log/command.ts";
+import { generationOf, type Homed, plainName } from "../machines/log/command.ts";
 import type { StoredRecord } from "../machines/log/tail_run.ts";
 import { deadLettersOf, type Disposition, encodeSettle } from "../machines/queue/command.ts";
 import { failureOf, formatJobId, type JobId, type JobIdentity, namesOf } from "./job.ts";
@@ -24,7 +21,7 @@ import { jobKeys } from "./job_key.ts";
 import type { DeadLetterLog } from "./options.ts";
 import type { DispositionResult, QueueResult } from "../machines/queue/machine.ts";
 import { removeFromCatalog } from "../log/catalog_calls.ts";
-import { mayLoseWrites, syncedWrite, withOldAcceptors } from "../call/ordering/synced.ts";
+import { withOldAcceptors } from "../call/ordering/synced.ts";
 
 /** A consumer and its log, as users name them. */
 export interface ConsumerRef {
@@ -95,7 +92,6 @@ export async function deadLetter(
     });
     const settled = await fail(
       ref,
-      from,
       job,
       { kind: "fail", offset: job.offset, lease: job.lease, ...letter },
       failures,
@@ -114,7 +110,6 @@ export async function deadLetter(
 /** If the dead-letter log shares the queue's group, one command appends the record and finishes the job. */
 async function fail(
   ref: ConsumerRef,
-  from: Homed,
   job: JobId,
   disposition: Disposition,
   { name: failures, mustExist }: DeadLetterLog,
@@ -131,10 +126,14 @@ async function fail(
       if (settled.results[0] === "no-dead-letter-log") await exists(context, target, options);
       else if (settled.results.length > 0) return settled;
     } else if (await exists(context, target, options)) {
-      if ((queue.moved ?? target.moved) || areShards(context.orderer.topology, queue.home, target.home)) {
-        return await failApart(ref, from, job, disposition, failures, options);
+      const { topology } = context.orderer;
+      const homes = [queue.home, target.home] as const;
+      // No transaction reaches the logs of a spanned group. They never move, so only the caller can have separated the two.
+      const canTransact = homes.every((home) => groupsReaching(topology, home).length === 1);
+      if (canTransact && ((queue.moved ?? target.moved) || areShards(topology, ...homes))) {
+        return await failApart(ref, homes, job, disposition, failures, options);
       }
-      const group = groupName(context.orderer.topology, queue.home);
+      const group = groupName(topology, queue.home);
       throw new CarillonError(
         "exists-differently",
         `Cannot dead-letter records of log "${log}" to log "${failures}": it is not in group "${group}"; name another one`,
@@ -197,13 +196,10 @@ async function exists(context: Context, log: Homed, options: CallOptions | undef
   }
 }
 
-/**
- * A move, or a boundary between shards, has separated the queue from its dead-letter log. One transaction changes both, unless one
- * is spanned, or may have acceptors of 0.5.0. Then the record is appended first, so a failure in between can repeat the job, but not lose it.
- */
+/** A move, or a boundary between shards, has separated the queue from its dead-letter log. One transaction changes both. */
 async function failApart(
   ref: ConsumerRef,
-  from: Homed,
+  homes: readonly GroupId[],
   job: JobId,
   disposition: Disposition,
   failures: string,
@@ -211,39 +207,18 @@ async function failApart(
 ): Promise<SettleResult> {
   const { offset, lease } = job;
   const { logs: { context }, log, consumer } = ref;
-  const homes = [(await find(context, log, options)).home, (await find(context, failures, options)).home];
-  const canTransact = homes.every((home) => groupsReaching(context.orderer.topology, home).length === 1);
-  const isAtomic = canTransact && withOldAcceptors(context, homes).length === 0;
-  if (!isAtomic && (await inspect(ref, from, job, options)).isHeld) {
-    const hash = new Hash().text(from.name).text(ref.consumer).number(offset).number(lease).digest();
-    const append = (): Promise<unknown> =>
-      orderAnywhere(context, failures, {
-        encode: (log) => encodeAppend([log], deadLettersOf(disposition), null),
-        isAdmitted: true,
-        what: () => `dead-letter a record of log "${ref.log}"`,
-        options: { ...options, idempotencyKey: `dead-letter ${toBase64Url(binaryBytes(hash))}` },
-      }).catch((error: unknown) => {
-        // An earlier attempt has appended it with another reason.
-        if (!(error instanceof CarillonError) || error.code !== "key-reused") throw error;
+  // Acceptors of 0.5.0 with `async` may lose one part of the transaction. The job stays, and a take must not wait for it.
+  if (withOldAcceptors(context, homes).length > 0) {
+    const what = (): string => `dead-letter records of log "${log}" to log "${failures}" in another group`;
+    await context.upgraded.check(what, { timeoutMs: 0 })?.catch((error: CarillonError) => {
+      throw extended(error, { remark: ". Until then, failed jobs stay in the queue" }, {
+        facts: { failures },
       });
-    // The dead letter must be synced before the job ends, and the append may follow the log to another group.
-    let home: GroupId;
-    do {
-      ({ home } = await find(context, failures, options));
-      await syncedWrite(context, [home], options, append);
-    } while (mayLoseWrites(context, home) && knownLog(context, failures)?.home !== home);
+    });
   }
-  if (canTransact) {
-    const records = isAtomic ? deadLettersOf(disposition) : [];
-    const position = await context.anywhere.deadLetter({
-      log,
-      consumer,
-      job: formatJobId(job),
-      failures,
-      records,
-    }, options);
-    if (position !== null) return { results: ["fine"], position };
-  }
+  const failure = { log, consumer, job: formatJobId(job), failures, records: deadLettersOf(disposition) };
+  const position = await context.anywhere.deadLetter(failure, options);
+  if (position !== null) return { results: ["fine"], position };
   // After a refused transaction, this only tells a repeat from a lost lease.
   const record = { type: "", bytes: new Uint8Array(0) };
   return await orderSettlement(ref, [{ kind: "fail", offset, lease, record }], options);
@@ -255,7 +230,7 @@ interface FailedJob {
 }
 
 interface Inspected extends FailedJob {
-  /** The job is unfinished, and has not been delivered again. */
+  /** The job is unfinished, and has not been delivered again. Callers of 0.5.0 write no dead letter without it. */
   readonly isHeld: boolean;
 }
 

@@ -152,13 +152,10 @@ export class JobListings implements Users {
 
   async #work(client: Client): Promise<void> {
     const { prng } = client;
-    const { plan } = this.#kit.world;
     const consumer = consumers[prng.chance(0.7) ? 0 : 1]!;
     for (const job of await this.#take(client, consumer, prng.between(1, 3))) {
       if (prng.chance(0.3)) await client.pause(30);
-      const fate = prng.pick(fates);
-      // With `async`, a letter is appended before its job ends.
-      if (fate !== "fail" || plan.durability !== "async") await this.#settle(client, consumer, job, fate);
+      await this.#settle(client, consumer, job, prng.pick(fates));
     }
   }
 

@@ -143,8 +143,7 @@ class Round {
     }
     if (prng.chance(0.3)) await this.#awaitSlot();
     const [failed, retried, done] = (await this.#take(4, "a take")).map(({ id }) => [id]);
-    // With `async`, a letter may be appended twice.
-    const fail = world.plan.durability === "async" ? [] : failed ?? [];
+    const fail = failed ?? [];
     const settlement = {
       fail,
       retry: retried ?? [],

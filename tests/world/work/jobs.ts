@@ -47,7 +47,7 @@ export class Jobs implements Users {
     this.#kit = kit;
     this.#reminders = new Reminders(kit);
     this.#group = prng.pick(homesOf(kit.world.plan.topology));
-    this.#replays = prng.chance(0.4) && kit.world.plan.durability !== "async";
+    this.#replays = prng.chance(0.4);
   }
 
   begin(count: number): Promise<void>[] {
@@ -265,11 +265,8 @@ export class Jobs implements Users {
       const { offset, appendedAtMs } = record;
       const effects = entries[offset]?.json<number>() ?? 0;
       const dead = this.#replays ? 0 : letters.filter((one) => one.offset === offset).length;
-      const isRepeated = (): boolean =>
-        dead > 0 && effects <= 1 && this.#kit.world.plan.durability === "async" &&
-        excused("async-dead-letter");
       demand(
-        effects + dead === 1 || isRepeated(),
+        effects + dead === 1,
         "jobs",
         () => `job ${offset} has ${effects} effects and ${dead} dead letters`,
       );
