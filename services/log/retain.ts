@@ -2,7 +2,7 @@
 import { CarillonError } from "../../core/errors.ts";
 import type { GroupId, Micros, NodeId } from "../../core/ids.ts";
 import { groupById, groupsReaching, metaId } from "../../core/topology.ts";
-import type { CallOptions, ReadOptions, Retention } from "../api.ts";
+import type { CallOptions, LogInfo, ReadOptions, Retention } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { order } from "../call/order.ts";
 import { keptPerTrim, nextTrim, orderTrim } from "./keep_aside.ts";
@@ -87,7 +87,7 @@ export async function orderRetention(
 /**
  * Applies the retention policy given to `create`. An existing log must have the same policy, unless it is
  * empty and has none. That makes `create` safe to retry after an unknown outcome. Throws
- * `exists-differently`.
+ * `exists-differently`. `describe` follows the log, which may have moved since it was found.
  */
 export async function retainCreated(
   context: Context,
@@ -96,26 +96,21 @@ export async function retainCreated(
   log: Found,
   isNew: boolean,
   options: CallOptions | undefined,
+  describe: () => Promise<LogInfo>,
 ): Promise<void> {
   const isUnset = retentionOf(context, log) === null && (isNew || log.machine.extent(log.name).next === 0);
   if (isUnset && await orderRetention(context, log, retention, true, options)) return;
   if (sameRetention(retentionOf(context, log), retention)) return;
   // This node may have the records of a concurrent creator, and not yet its policy from the first group.
   await listedRetentions(context, options, () => `create log "${name}"`);
-  const existing = retentionOf(context, log);
+  const { group, retention: existing = null } = await describe();
   if (sameRetention(existing, retention)) return;
   throw new CarillonError(
     "exists-differently",
     `Cannot create log "${name}" that keeps ${retentionText(retention)}: it exists and keeps ${
       retentionText(existing ?? {})
     }. To change that, run: carillon log retain ${name}`,
-    {
-      facts: {
-        log: name,
-        group: groupById(context.orderer.topology, log.home).name,
-        retention: existing,
-      },
-    },
+    { facts: { log: name, group, retention: existing } },
   );
 }
 

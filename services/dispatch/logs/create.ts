@@ -2,7 +2,7 @@
 import { CarillonError } from "../../../core/errors.ts";
 import type { GroupId } from "../../../core/ids.ts";
 import { groupName, isOpen } from "../../../core/topology.ts";
-import type { CallOptions, Log, LogSettings } from "../../api.ts";
+import type { CallOptions, Log, LogInfo, LogSettings } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
 import { carrying, Effects } from "../../call/effects.ts";
 import { indexFull } from "../../call/memory/key_space.ts";
@@ -102,21 +102,19 @@ export async function createLog(
   }
   const log: Found = { ...listed, ...context.replicas.log(result.home) };
   refuseForgotten(context, log, consumers);
+  const describe = (): Promise<LogInfo> => infoAfterChange(context, log, rest);
   // Consumers must exist before a new retention policy applies. An existing policy is only compared.
   const hadRetention = retentionOf(context, log) !== null;
   if (!hadRetention) await createConsumers(context, log, consumers, rest, isNew);
   if (retention !== null) {
-    await retainCreated(context, name, retention, log, isNew, rest).catch((error) => {
+    await retainCreated(context, name, retention, log, isNew, rest, describe).catch((error) => {
       throw isNew ? halfCreated(name, error) : error;
     });
   }
   if (hadRetention) await createConsumers(context, log, consumers, rest);
   // A log that has already reached `first` needs no command.
   if (log.machine.extent(log.name).next < first) await beginAt(context, log, first, rest);
-  return {
-    ...await infoAfterChange(context, log, rest),
-    created: isNew,
-  };
+  return { ...await describe(), created: isNew };
 }
 
 /** Programs create their logs at every start, so one that exists passes on a full node. */

@@ -7,6 +7,7 @@ import { parseCluster } from "../../../edge/cluster/regions/input.ts";
 import { type CarillonWithAdmin, open, type Placement } from "../../../mod.ts";
 import { baseLevel, currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { MoveMismatch } from "../../../services/call/ordering/move_steps.ts";
+import { createLog } from "../../../services/dispatch/logs/create.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { atLevel } from "../../harness/held.ts";
@@ -257,6 +258,26 @@ slow.test(
     await until("the log has followed", async () => (await cluster.node(1).locate("t/2/")).region === "sin");
   }),
 );
+
+slow.test("a creation compares its retention with that of the group to which the log has just moved", async () => {
+  await using cluster = await startWithSpare();
+  const [log, retention] = [cluster.node(1).log("first"), { records: 5 }];
+  await log.append("record");
+  // The source keeps its copy, and the move falls between the creation's first check and its comparison.
+  for (const node of [1, 2, 3]) {
+    spyOn(cluster.at(node).logMover, "clear").mockReturnValue(new Promise(() => {}));
+  }
+  const { context, context: { anywhere } } = cluster.at(3);
+  const order = anywhere.orderForLog;
+  spyOn(anywhere, "orderForLog").mockImplementationOnce(async (command) => {
+    await cluster.node(1).admin.moveLogs("sin", { name: "first" });
+    await until("the log has moved", async () => (await log.info()).group === "sin");
+    await log.retain(retention);
+    return await order(command);
+  });
+  expect(await createLog(context, "first", { consumers: ["worker"], retention }))
+    .toMatchObject({ group: "sin", retention, created: false });
+});
 
 slow.test.each(["times out", "loses its node"])(
   "a poll that %s does not undo a later placement",

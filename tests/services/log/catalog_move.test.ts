@@ -4,6 +4,7 @@ import { start } from "../../../core/position.ts";
 import { metaId, parseTopology, type TopologyInput } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import { decodeCbor, encodeCbor } from "../../../edge/codec/cbor.ts";
+import { infoAfterChange } from "../../../services/dispatch/logs/describe.ts";
 import { retainCreated } from "../../../services/log/retain.ts";
 import { Catalog, encodeCopy, encodeCreate, encodeSeal } from "../../../services/machines/log/catalog.ts";
 import { Reader } from "../../../services/memory/bytes.ts";
@@ -235,7 +236,8 @@ test("a second creator that has a log's records before its retention waits for t
   await a.log("jobs").retain({ records: 2 });
   const log = { name: "jobs", home: 2, ...b.context.replicas.log(2) };
   const compared = [2, 3].map((records) =>
-    retainCreated(b.context, "jobs", { records }, log, false, {}).then(() => "same", ({ code }) => code)
+    retainCreated(b.context, "jobs", { records }, log, false, {}, () => infoAfterChange(b.context, log, {}))
+      .then(() => "same", ({ code }) => code)
   );
   lagging!.resume();
   expect(await Promise.all(compared)).toEqual(["same", "exists-differently"]);
