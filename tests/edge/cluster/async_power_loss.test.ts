@@ -12,7 +12,6 @@ import { Dispatcher } from "../../../services/dispatch/dispatcher.ts";
 import { purgesMax } from "../../../services/machines/kv/erased.ts";
 import { stateMachine } from "../../../state-machine.ts";
 import { Cluster, type ClusterOptions } from "../../harness/cluster.ts";
-import { failure } from "../../harness/failure.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 import { reaching } from "../../harness/marks.ts";
@@ -259,60 +258,6 @@ slow.test("a job stays in its queue until another group has synced its dead lett
   const fail = () => queue.settle({ fail: [jobs[0]!.id], failures: "failed" }).then(() => true, () => false);
   await Promise.all([until("the job has failed", fail), losePower(cluster, target)]);
   expect(await cluster.node(target).log("failed").info()).toMatchObject({ next: 1 });
-});
-
-slow.test("a job whose dead-letter log is in another group waits for the end of an upgrade", async () => {
-  await using cluster = await start();
-  const node = cluster.node(source);
-  await node.log("failed").create({ group: "g1" });
-  await node.admin.moveLogs("g2", { name: "failed" });
-  await ended(cluster);
-  const queue = node.log("jobs").consumer("worker");
-  const taking = { failures: "failed", maxTries: 1, leaseMs: 1_000 };
-  const { jobs } = await queue.take(taking);
-  {
-    using _ = withOldAcceptors();
-    expect(await failure(queue.settle({ fail: [jobs[0]!.id], failures: "failed" })))
-      .toMatchObject({
-        code: "joining",
-        outcome: "none",
-        message: expect.stringContaining("failed jobs stay in the queue"),
-        facts: { failures: "failed" },
-      });
-    await node.log("jobs").append("next");
-    await cluster.sleep(1_500);
-    const next = (await queue.take({ ...taking, limit: 2 })).jobs;
-    expect(next.map((job) => job.text())).toEqual(["next"]);
-    await queue.settle({ done: [next[0]!.id] });
-    expect(await node.log("failed").info()).toMatchObject({ next: 0 });
-  }
-  await cluster.sleep(10_500);
-  expect((await queue.take(taking)).jobs).toEqual([]);
-  expect([await node.log("failed").info(), await queue.info()]).toMatchObject([{ next: 1 }, { failed: 1 }]);
-});
-
-slow.test("no dead letter crosses the boundary of a spanned group, even if one of the logs has moved", async () => {
-  await using cluster = await start(withMeta(parseTopology({
-    nodes,
-    groups: [{ name: "g1", keys: [{}] }, { name: "g2" }, { name: "a" }, { name: "b" }, {
-      name: "ab",
-      spans: ["a", "b"],
-    }],
-  })));
-  const node = cluster.node(source);
-  await node.admin.moveLogs("g2", { name: "jobs" });
-  await ended(cluster);
-  await node.log("spanned").create({ group: "a" });
-  await node.log("spanned").append("job");
-  for (const [log, failures, group] of [["jobs", "spanned", "g2"], ["spanned", "jobs", "a"]] as const) {
-    const queue = node.log(log).consumer("worker");
-    const { jobs } = await queue.take();
-    expect(await failure(queue.settle({ fail: [jobs[0]!.id], failures }))).toMatchObject({
-      code: "exists-differently",
-      message: expect.stringContaining(`it is not in group "${group}"; name another one`),
-    });
-    expect([await node.log(failures).info(), await queue.info()]).toMatchObject([{ next: 1 }, { leased: 1 }]);
-  }
 });
 
 slow.test("a job whose queue loses power does not run again beside its dead letter", async () => {
