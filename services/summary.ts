@@ -161,6 +161,7 @@ const logs = byOp(log, {
 const catalogs = byOp(catalog, {
   opCreate: (reader) => ({ kind: "create", logs: [logNameAfter(3, reader)] }),
   opCreateAtKey: (reader) => ({ kind: "create", logs: [logNameAfter(3, reader)] }),
+  opCreateBeside: (reader) => ({ kind: "create", logs: [logNameAfter(3, reader)] }),
   opCreateRanked: (reader) => ({ kind: "create", logs: [logNameAfter(10, reader)] }),
   opReplace: (reader) => ({ kind: "create", logs: [logNameAfter(5, reader)] }),
   opRetain: (reader) => ({ kind: "retain", logs: [logNameAfter(1 + retentionBytes, reader)] }),

@@ -16,6 +16,7 @@ import { parseValue } from "../call/arguments/values.ts";
 import {
   type CatalogResult,
   encodeCreate,
+  encodeCreateBeside,
   encodeCreateRanked,
   encodeReplace,
   type Fenced,
@@ -44,14 +45,15 @@ export class Logs {
 
   /**
    * Adds a log to the catalog unless it is listed. The caller checks with its group whether it has been
-   * deleted. Returns null if the log belongs at the key of its name, and that has left `home`.
+   * deleted. Returns null if the log belongs at the key of its name, and that has left `home`. A dead-letter log
+   * goes where its `queue` is by then.
    */
   async list(
     name: string,
     home: GroupId,
     what: () => string,
     options: (LogSettings & CallOptions) | undefined,
-    purpose?: "completion",
+    queue?: string,
   ): Promise<Listing | null> {
     const { context } = this;
     const isChosen = options?.group !== undefined;
@@ -65,7 +67,7 @@ export class Logs {
     if (isUsable && hasLeftFirstGroup(context) && options?.strict !== true) {
       return { kind: "found", home: known.home, generation: generationOf(known.name), created: false };
     }
-    const isAtKey = !isChosen && !replaces && purpose === undefined && isPlacedLikeKey(name);
+    const isAtKey = !isChosen && !replaces && queue === undefined && isPlacedLikeKey(name);
     const check = (): void => {
       context.restoreGate.check([home], what);
       if (!isOpen(context.orderer.topology, home)) context.replicas.log(home);
@@ -91,12 +93,15 @@ export class Logs {
         if (mustRead) await readConfiguration(context, what, withoutConsistency(options));
         if (isAtKey && defaultGroup(context, name) !== home) return null;
         const isRanked = isAtKey && (passed > 0 || context.replicas.catalog().machine.rankRequired(name) > 0);
+        const isBeside = queue !== undefined && context.upgraded.isFinished;
         const bytes = replaces
           ? encodeReplace(name, known!.home, home, isChosen)
+          : isBeside
+          ? encodeCreateBeside(name, home, queue)
           : isRanked
           ? encodeCreateRanked(name, home, Math.max(passed, rankOf(context.orderer.topology)))
           : encodeCreate(name, home, isChosen, isAtKey);
-        const result = await order(bytes, isRanked);
+        const result = await order(bytes, isRanked || isBeside);
         if (result.kind !== "stale") return result;
         MARK: mark?.("job: the catalog refuses a late log", true, home);
         // A configuration that is read after a fence is recent enough for it, even if a recovery has lost versions.
@@ -107,15 +112,15 @@ export class Logs {
     const catchUp = (waiting: CallOptions): Promise<unknown> => readCatalog(context, waiting, what);
     return await createWithinQuotas(
       context,
-      { name, group: home, purpose },
+      { name, group: home, purpose: queue === undefined ? undefined : "completion" },
       { what, options, catchUp },
       create,
     );
   }
 
-  /** Lists a log in a group, which this node need not replicate, unless it is listed in any. */
-  async listIn(name: string, home: GroupId, options: CallOptions | undefined): Promise<Homed> {
-    const result = (await this.list(name, home, () => `create log "${name}"`, options, "completion"))!;
+  /** Lists a log in the group of `queue`, which this node need not replicate, unless it is listed in any. */
+  async listIn(name: string, home: GroupId, queue: string, options: CallOptions | undefined): Promise<Homed> {
+    const result = (await this.list(name, home, () => `create log "${name}"`, options, queue))!;
     return knownLog(this.context, name) ?? { name: storedName(name, result.generation), home: result.home };
   }
 

@@ -118,9 +118,11 @@ async function fail(
   const { logs, log } = ref;
   const { context } = logs;
   for (;;) {
-    const queue = await find(context, log, options);
+    const obtain = mustExist ? existingDeadLetters : createDeadLetters;
     const target = knownLog(context, failures) ??
-      await (mustExist ? existingDeadLetters : createDeadLetters)(ref, queue, failures, options);
+      await obtain(ref, await find(context, log, options), failures, options);
+    // It may have moved during the creation.
+    const queue = await find(context, log, options);
     if (target.home === queue.home) {
       const settled = await orderSettlement(ref, [disposition], options, target);
       if (settled.results[0] === "no-dead-letter-log") await exists(context, target, options);
@@ -172,7 +174,7 @@ async function createDeadLetters(
   options: CallOptions | undefined,
 ): Promise<Homed> {
   try {
-    return await logs.listIn(name, home, options);
+    return await logs.listIn(name, home, log, options);
   } catch (error) {
     if (!(error instanceof CarillonError) || error.code !== "no-quorum") throw error;
     const group = groupName(logs.context.orderer.topology, home);

@@ -18,6 +18,7 @@
  *   create at key: 12 · as create, for a log that is placed like the key of its name
  *   create at key, ranked: 13 · the rank of the creator's configuration 7 bytes · as create
  *   fence prefix: 14 · the rank of a configuration 7 bytes · length u8 · prefix
+ *   create beside: 15 · as create · length u8 · the name of a log, whose group replaces `home` if it is listed
  *
  * `remove` follows the deletion in the home group, and `generation` identifies the log; see `storedName`. `which`
  * changes nothing. Its result is stored under the idempotency key of a deletion, so that a retry refers to the same
@@ -74,6 +75,7 @@ export const opFence = 10;
 export const opSweep = 11;
 export const opCreateRanked = 13;
 export const opFencePrefix = 14;
+export const opCreateBeside = 15;
 
 const entriesPerSweep = 2_000;
 
@@ -143,6 +145,14 @@ export function encodeCreateRanked(name: string, home: GroupId, rank: number): U
   const writer = new Writer(headerBytes + 12 + name.length);
   writer.at = headerBytes;
   return writer.u8(opCreateRanked).u53(rank).u8(0).u16(home).u8(name.length).binary(name).out;
+}
+
+/** Like a creation in the group that has the log `other` when it is applied. A later move of both then finds it. */
+export function encodeCreateBeside(name: string, home: GroupId, other: string): Uint8Array {
+  const writer = new Writer(headerBytes + 6 + name.length + other.length);
+  writer.at = headerBytes;
+  writer.u8(opCreateBeside).u8(0).u16(home).u8(name.length).binary(name);
+  return writer.u8(other.length).binary(other).out;
 }
 
 /** Like a creation, which first removes a log of this name in the `lost` group. The name is never free in between. */
@@ -375,12 +385,13 @@ export class Catalog implements Machine {
 
   #create(op: number, reader: Reader): CatalogResult | Fenced | Outdated {
     const isAtKey = op === opCreateAtKey || op === opCreateRanked;
-    if (op !== opCreate && !isAtKey && op !== opReplace) return badRequest;
+    if (op !== opCreate && !isAtKey && op !== opReplace && op !== opCreateBeside) return badRequest;
     const rank = op === opCreateRanked ? reader.u53() : 0;
     const lost = op === opReplace ? reader.u16() : null;
     const strict = reader.u8();
-    const home = reader.u16();
+    const wanted = reader.u16();
     const name = reader.binary(reader.u8());
+    const home = op === opCreateBeside ? this.home(reader.binary(reader.u8())) ?? wanted : wanted;
     if (strict > 1 || home === 0 || !reader.done || !logName.test(name)) return badRequest;
     const fence = this.#generation(fenceName(home));
     const isUnlisted = (this.home(name) ?? lost) === lost;

@@ -8,6 +8,7 @@ import { type CarillonWithAdmin, open, type Placement } from "../../../mod.ts";
 import { baseLevel, currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { MoveMismatch } from "../../../services/call/ordering/move_steps.ts";
 import { createLog } from "../../../services/dispatch/logs/create.ts";
+import { Logs } from "../../../services/log/logs.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { atLevel } from "../../harness/held.ts";
@@ -215,6 +216,22 @@ slow.test(
     expect((await creating).map(({ created, group }) => created && group)).toEqual(["sin", "sin", "fra"]);
   }),
 );
+
+slow.test("a late dead-letter log is created beside its queue, which has moved meanwhile", async () => {
+  await using cluster = await startWithSpare();
+  const log = cluster.node(3).log("t/2/jobs");
+  await log.create();
+  await log.append("job");
+  const queue = log.consumer("worker");
+  const { jobs } = await queue.take();
+  const { listIn } = Logs.prototype;
+  using _ = spyOn(Logs.prototype, "listIn").mockImplementationOnce(async function (this: Logs, ...args) {
+    await cluster.node(1).place("t/2/", "sin");
+    return await listIn.apply(this, args);
+  });
+  expect(await queue.settle({ fail: [jobs[0]!.id] })).toMatchObject({ lost: [] });
+  expect(await cluster.node(1).log("t/2/jobs-failed").info()).toMatchObject({ group: "sin", next: 1 });
+});
 
 slow.test("a creation that is ordered after its call has timed out leaves no log behind", async () => {
   await using cluster = await startWithSpare();

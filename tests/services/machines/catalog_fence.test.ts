@@ -5,6 +5,7 @@ import { headerBytes } from "../../../services/machines/command.ts";
 import {
   Catalog,
   encodeCreate,
+  encodeCreateBeside,
   encodeCreateRanked,
   encodeFence,
   encodeFencePrefix,
@@ -64,4 +65,13 @@ test("the stored fence of a prefix refuses only new logs that an older configura
     found,
     found,
   ]);
+});
+
+test("the stored creation beside a log follows that log, if it is listed", () => {
+  const bytes = encodeCreateBeside("f", 3, "t/1/a");
+  expect(Buffer.from(bytes.subarray(headerBytes)).toString("hex")).toBe(prefixed.beside);
+  const [empty, listing] = [new Catalog(), new Catalog()];
+  listing.apply(start, new Reader().reset(encodeCreate("t/1/a", 2, false), headerBytes));
+  expect([empty, listing].map((catalog) => catalog.apply(start, new Reader().reset(bytes, headerBytes))))
+    .toMatchObject([{ home: 3, created: true }, { home: 2, created: true }]);
 });
