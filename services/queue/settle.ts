@@ -213,8 +213,10 @@ async function failApart(
   if (withOldAcceptors(context, homes).length > 0) {
     const what = (): string => `dead-letter records of log "${log}" to log "${failures}" in another group`;
     await context.upgraded.check(what, { timeoutMs: 0 })?.catch((error: CarillonError) => {
-      throw extended(error, { remark: ". Until then, failed jobs stay in the queue" }, {
-        facts: { failures },
+      // Workers postpone the job after this code. Those of 0.5.0 would repeat the call after `joining`, and run no other job.
+      throw new CarillonError("no-quorum", `${error.message}. Until then, failed jobs stay in the queue`, {
+        retryable: error.retryable,
+        facts: { nodes: error.facts["nodes"], failures },
       });
     });
   }

@@ -184,7 +184,7 @@ class Worker {
       await job.fail(trouble);
       const fate = this.#postponements === before
         ? "moved to the dead-letter log"
-        : "it stays in the queue until the dead-letter log exists";
+        : "it stays in the queue until its dead letter can be written";
       return await this.#note(job, `${trouble}; ${fate}`);
     }
     const afterMs = Math.min(

@@ -37,7 +37,8 @@ slow.test("with async, a job whose dead-letter log is in another group waits for
   const taking = { failures: "failed", maxTries: 1, leaseMs: 1_000 };
   const { jobs } = await queue.take(taking);
   expect(await failure(queue.settle({ fail: [jobs[0]!.id], failures: "failed" }))).toMatchObject({
-    code: "joining",
+    // Workers postpone the job after this code, also those of 0.5.0. After `joining`, they would repeat the call.
+    code: "no-quorum",
     outcome: "none",
     message: expect.stringContaining('"carillon upgrade finish". Until then, failed jobs stay in the queue'),
     facts: { failures: "failed" },
@@ -52,6 +53,22 @@ slow.test("with async, a job whose dead-letter log is in another group waits for
   await cluster.sleep(10_500);
   expect((await queue.take(taking)).jobs).toEqual([]);
   expect([await node.log("failed").info(), await queue.info()]).toMatchObject([{ next: 1 }, { failed: 1 }]);
+});
+
+slow.test("a worker runs other jobs while a dead letter waits for the end of an upgrade", async () => {
+  await using cluster = await start(baseLevel);
+  const node = cluster.node(1);
+  await node.log("failed").create({ group: "first" });
+  await node.log("jobs").append("next");
+  const ran: string[] = [];
+  await using _ = node.log("jobs").work("worker", (job) => {
+    if (ran.push(job.text()) === 1) throw new Error("the receiver is down");
+  }, { failures: "failed", maxTries: 1, concurrency: 1, onError: () => {} });
+  await until("the next job has run", () => ran.includes("next"));
+  await node.admin.finishUpgrade();
+  await cluster.sleep(10_500);
+  await until("the job has failed", async () => (await node.log("failed").info()).next === 1);
+  expect(ran).toEqual(["job", "next"]);
 });
 
 slow.test("no dead letter enters or leaves a spanned group, even if one of the logs has moved", async () => {

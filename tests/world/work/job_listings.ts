@@ -20,7 +20,7 @@ import * as model from "../check/job_model.ts";
 import type { Client, Reply } from "../client.ts";
 import { homesOf } from "../features/feature.ts";
 import type { Kit, Users } from "./kit.ts";
-import { askQueue, insistOn } from "./queue_calls.ts";
+import { askQueue, insistOn, refusalsOfLetters } from "./queue_calls.ts";
 
 /** Moves select the two logs together and separately. */
 const [log, failures] = ["first-listed", "failed-listed"];
@@ -191,6 +191,7 @@ export class JobListings implements Users {
           client,
           log,
           (queue, options) => queue.consumer(consumer).settle({ ...settlement, ...options }),
+          fate === "fail" ? refusalsOfLetters(this.#kit.world) : [],
         ),
       (at, value) => model.settled(settling, at, value?.lost.includes(id)),
     );

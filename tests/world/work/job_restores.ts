@@ -11,7 +11,7 @@ import { sightingOf } from "../check/job_keys.ts";
 import { Client, type Reply } from "../client.ts";
 import { homesOf } from "../features/feature.ts";
 import type { Kit, Users } from "./kit.ts";
-import { askQueue, insistOn, type QueueCall } from "./queue_calls.ts";
+import { askQueue, insistOn, type QueueCall, refusalsOfLetters } from "./queue_calls.ts";
 import { type BackupFile, chunksOf, save } from "./saved.ts";
 
 const oracle = "job-restore";
@@ -143,15 +143,15 @@ class Round {
     }
     if (prng.chance(0.3)) await this.#awaitSlot();
     const [failed, retried, done] = (await this.#take(4, "a take")).map(({ id }) => [id]);
-    const fail = failed ?? [];
     const settlement = {
-      fail,
+      fail: failed ?? [],
       retry: retried ?? [],
       done: done ?? [],
       afterMs: delayMs,
       reason: "it has failed",
     };
-    await this.#ask((queue, options) => queue.consumer("busy").settle({ ...options, ...settlement }));
+    const settle: QueueCall<unknown> = (queue) => queue.consumer("busy").settle({ timeoutMs, ...settlement });
+    valueOf(await askQueue(client, this.#log, settle, refusalsOfLetters(world)));
     if (prng.chance(0.5)) {
       await this.#ask((queue, options) => queue.consumer("idle").seek(4, { ...options, insist: true }));
     }

@@ -18,6 +18,7 @@ import { homesOf } from "../features/feature.ts";
 import type { Api } from "../fronts.ts";
 import { outsideClock } from "../runtime.ts";
 import type { Kit, Users } from "./kit.ts";
+import { refusalsOfLetters } from "./queue_calls.ts";
 import { Reminders } from "./reminders.ts";
 
 /** Moves select the two logs separately. */
@@ -143,8 +144,7 @@ export class Jobs implements Users {
               ...settlement,
               ...stack && { stack: "at a handler" },
               ...options,
-            })
-          ),
+            }), settlement.fail ? refusalsOfLetters(this.#kit.world) : []),
       };
       const handle = async (job: api.RunningJob): Promise<void> => {
         try {
