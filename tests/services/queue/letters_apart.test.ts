@@ -2,6 +2,7 @@
 import { expect } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
+import type { Queue } from "../../../services/api.ts";
 import { baseLevel, currentLevel } from "../../../services/call/levels/command_levels.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
@@ -61,7 +62,7 @@ slow.test("a worker runs other jobs while a dead letter waits for the end of an 
   await node.log("failed").create({ group: "first" });
   await node.log("jobs").append("next");
   const ran: string[] = [];
-  await using _ = node.log("jobs").work("worker", (job) => {
+  await using _ = (node.log("jobs") as Queue).work("worker", (job) => {
     if (ran.push(job.text()) === 1) throw new Error("the receiver is down");
   }, { failures: "failed", maxTries: 1, concurrency: 1, onError: () => {} });
   await until("the next job has run", () => ran.includes("next"));

@@ -32,8 +32,8 @@ export function refusalsOfLetters({ plan, upgrade, machines, coverage }: World):
         (incarnation?.services?.commandLevel() ?? currentLevel) < currentLevel
       ));
   if (!isUpgrading || plan.durability !== "async") return [];
-  return [({ code, kind, details }) => {
-    const isRefusal = code === "no-quorum" && kind === undefined && "failures" in details &&
+  return [({ code, details }) => {
+    const isRefusal = code === "no-quorum" && "failures" in details &&
       "nodes" in details;
     if (isRefusal) coverage.add("jobs: dead letters that await the upgrade");
     return isRefusal;
