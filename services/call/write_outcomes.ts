@@ -5,7 +5,6 @@
 import { CarillonError, type ErrorCode } from "../../core/errors.ts";
 import type { Millis } from "../../core/ids.ts";
 import { reasonOf } from "../../core/reasons.ts";
-import { foreignAheadMs } from "../limits.ts";
 import type { Context } from "./context.ts";
 
 /** Far longer than an election or a restart takes. */
@@ -86,7 +85,7 @@ function isCallers(error: unknown): boolean {
   // The code `too-large` also stands for a node's full memory.
   if (facts["fullNode"] !== undefined) return false;
   const isHeldFeature = code === "joining" && !retryable;
-  const isForeignPosition = Number(facts["aheadMs"]) > foreignAheadMs;
+  const isForeignPosition = facts["foreign"] === true;
   return !ofNode.includes(code) || reasonOf(error)?.kind === "quota" || isHeldFeature || isForeignPosition;
 }
 

@@ -176,10 +176,6 @@ export const excuses = {
     page: "building/queues.md",
     sentence: "If all clocks are set back, schedules wait for their next slot.",
   },
-  "async-dead-letter": {
-    covers: "With `async`, a job may have several dead letters, or one besides its effect.",
-    finding: "async-dead-letter-repeats",
-  },
   "split-commands": {
     covers:
       "From a loss on, keys and logs that may share a command with a struck group are not compared with their past.",

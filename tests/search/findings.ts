@@ -18,12 +18,6 @@ const cluster: readonly Finding[] = [{
   harm: "wrong data",
   evidence: { kind: "test", file: "tests/edge/cluster/stray_values.long.test.ts" },
 }, {
-  name: "async-dead-letter-repeats",
-  summary:
-    "With spanned groups, or with `async` until an upgrade is finished, a job whose dead-letter log is in another group can have both its effect and a dead letter.",
-  harm: "wrong data",
-  evidence: { kind: "code", file: "services/queue/settle.ts", quote: "const isAtomic = canTransact &&" },
-}, {
   name: "watch-reports-stale-renewal",
   summary:
     "A watch with `renewals` may report one outdated expiry time during a state transfer. Found by reading.",
@@ -84,16 +78,6 @@ const cluster: readonly Finding[] = [{
   harm: "transient",
   evidence: { kind: "code", file: "core/peers.ts", quote: "Math.max(peer.lastSeenAt, peer.excusedAt)" },
 }, {
-  name: "create-compares-moved-retention",
-  summary:
-    "If a log has just moved, `create` compares its retention with the former group's, and can fail with `exists-differently`. Found by reading.",
-  harm: "transient",
-  evidence: {
-    kind: "code",
-    file: "services/log/retain.ts",
-    quote: "const existing = retentionOf(context, log);",
-  },
-}, {
   name: "clearing-moved-log-stalls",
   summary:
     "The source clears a moved log in one step, which blocks the event loop for a time that grows with the log.",
@@ -111,12 +95,6 @@ const cluster: readonly Finding[] = [{
     "A restore refuses a staging clone that has production's cluster and node names, since it takes that for a loss.",
   harm: "usability",
   evidence: { kind: "code", file: "edge/cli/backup/restore.ts", quote: "hasIdentityOf(target, head);" },
-}, {
-  name: "partial-backup-shows-empty-log",
-  summary:
-    "A partial backup shows a log of a missing group as empty instead of missing, if it is deleted and created in another group meanwhile. Found by reading.",
-  harm: "wrong answer",
-  evidence: { kind: "code", file: "services/backup/logs.ts", quote: "!byGroup.has(known.group);" },
 }, {
   name: "expired-token-ends-stream",
   summary: "A stream ends if the token function returns the expired token once more. Found by reading.",
@@ -148,9 +126,13 @@ const cluster: readonly Finding[] = [{
 }, {
   name: "late-voters-leave-log-behind",
   summary:
-    "A log that is created during the move of its prefix stays in the former group, if its creator crashes and the catalog's voters restart or apply the creation over 15 s late. Found by reading.",
+    "Until an upgrade from 0.5.0 is finished, the catalog has no fences. A log that is created during the move of its prefix can then stay in the former group, if its creator crashes or times out, or if it is an automatic dead-letter log. Found by reading.",
   harm: "wrong data",
-  evidence: { kind: "code", file: "edge/cluster/controllers/new_logs.ts", quote: "const freshMicros" },
+  evidence: {
+    kind: "code",
+    file: "services/dispatch/logs/fence.ts",
+    quote: "if (!context.upgraded.isFinished) return {};",
+  },
 }, {
   name: "leap-delays-opened-job",
   summary:
@@ -408,40 +390,6 @@ const applications: readonly Finding[] = [{
     quote: "if (size < valueBytesMin) continue;",
   },
 }, {
-  name: "frozen-receipts-resume-erasure",
-  summary:
-    "A node that has restarted during an erasure stores no later receipts until that erasure ends. If it installs a checkpoint and restarts again meanwhile, another erasure that has become complete is incomplete until the node has erased its range again. No value returns. Found by reading.",
-  harm: "transient",
-  evidence: {
-    kind: "code",
-    file: "edge/storage/checkpoints/erasure/inherited.ts",
-    quote: "unerased.length > 0 ? settled",
-  },
-}, {
-  name: "former-replica-resumes-erasure",
-  summary:
-    "A node that loses its replica of a group drops the backlog, which alone records the purges that it has erased. If it restarts while it still has the group's log, as it does while the group has no coordinator, it takes its files for older than every purge. A `complete` erasure then loses its receipt, and is incomplete until all nodes respond and have ended their erasures. No value returns. A fix must store the erased purges without a backlog.",
-  harm: "wrong answer",
-  evidence: {
-    kind: "seed",
-    cause: {
-      file: "edge/storage/checkpoints/erasure/ledger.ts",
-      quote: "const { purge = 0, ranges = [], settled }",
-    },
-    test: "tests/edge/cluster/erase/former_replica.test.ts",
-    oracle: "erasure",
-    message:
-      /was complete, and now has \[\{"kind":"erasing".*, only at nodes without a replica of its groups/,
-    counted: ["features: policies"],
-    seen: {
-      commit: "7435cb20",
-      target: { simulator: "world" },
-      seed: 270108633,
-      message:
-        'the erase of b-home4/0/ was complete, and now has [{"kind":"erasing","node":"n3","text":"n3 is still erasing, and continues when the node has written new checkpoints, which needs free disk space"}], only at nodes without a replica of its groups',
-    },
-  },
-}, {
   name: "move-erasure-becomes-incomplete",
   summary:
     "The erasure of a move that was `complete` is incomplete again while a node repeats it as a precaution, without a quorum of the configuration group, or while a node is down after a later change of the configuration. Its id has no position.",
@@ -451,12 +399,6 @@ const applications: readonly Finding[] = [{
     file: "edge/node/services/erasures.ts",
     quote: "The same move may be made again, with the same id.",
   },
-}, {
-  name: "stateless-replica-recreates-erased-logs",
-  summary:
-    "A replica without a cursor that restarts after its tenant's erase creates the partition's logs again, with its initial state, and only warns. It cannot be told from a tenant that begins again. Once a cluster has swept the tombstones of deleted logs, the first replica of a new partition warns too.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "edge/state_machine/create_logs.ts", quote: "if (hasCursor) {" },
 }, {
   name: "flood-fails-unapplied-retry",
   summary:
@@ -508,7 +450,7 @@ const applications: readonly Finding[] = [{
 }, {
   name: "erased-partner-splits-command",
   summary:
-    "In a command of three or more partitions, a replica of an erased one that was paused during the erase may still send its value to one partner, after another has continued without it. A new replica under the erased name, the advice of a partner that still waits, also gives `undefined` where another had a value. From reading the code.",
+    "In a command of three or more partitions, a paused replica of an erased one may reach one partner after another has continued without it. If the name is recreated while a partner waits, the new replica gives `undefined` where another had a value. A fence in the partners' logs would make replicas on 0.5.0's library diverge from new ones, and no gate covers libraries. Found by reading.",
   harm: "wrong data",
   evidence: {
     kind: "code",

@@ -90,7 +90,7 @@ test("damage that parity cannot restore is no torn tail, so the node rejoins", a
     );
     expect(await inspect(damaged, runtime.crc32)).toMatchObject({ torn: null, damage: [{ file: segment }] });
     let next = damaged;
-    for (const truncated of [true, true, undefined]) {
+    for (const truncated of [true, true, undefined] as const) {
       const { journal, records, recovery } = await open(next, { clock: new HandClock(), replicated: true });
       expect([records, recovery.truncated]).toEqual([[first], truncated]);
       if (next !== damaged) await journal.rejoined();
