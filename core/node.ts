@@ -40,7 +40,7 @@ import { Outside } from "./outside.ts";
 import { Relay } from "./relay.ts";
 import { Timekeeper, type Times } from "./timekeeper.ts";
 import { groupById, hasGroup, hasRole, isPartial, metaId, type Topology } from "./topology.ts";
-import type { NodeView } from "./view.ts";
+import type { NodeView, Trust } from "./view.ts";
 
 /**
  * `memory`: a restart loses all state, and the node does not vote until the others have reported
@@ -238,12 +238,12 @@ export class CoreNode {
     return this.#context.standing;
   }
 
-  /** Whether the local replicas of the group may be empty after a loss, or have diverged. */
-  isUnreliable(id: GroupId): boolean {
+  /** In the local replicas of the group. */
+  trustIn(id: GroupId): Trust {
     const group = this.#groups.get(id);
     // After a change of configuration, a replica exists just before its group is hosted here.
-    if (group === undefined) return this.#context.standing !== "trusted";
-    return group.history.isDiverged || group.replay.isBlank;
+    if (group === undefined) return this.#context.standing === "trusted" ? "valid" : "incomplete";
+    return group.history.isDiverged ? "invalid" : group.replay.isBlank ? "incomplete" : "valid";
   }
 
   /** Whether this node has rejoined every group, so that the journal may record that. */

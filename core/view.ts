@@ -166,6 +166,12 @@ export function lostIn(view: Pick<NodeView, "groups" | "outside">): readonly Gro
   return everyGroup(view).filter(({ missing }) => missing.length > 0).map(({ group }) => group);
 }
 
+/**
+ * What a replica's state is worth. `valid`: it may be stale, but is from the group's history. `incomplete`: it may also lack what
+ * the node had before it lost its disk. `invalid`: it may be from another history.
+ */
+export type Trust = "valid" | "incomplete" | "invalid";
+
 export interface SubscriptionView {
   readonly subscription: number;
   readonly groups: readonly GroupId[];

@@ -83,9 +83,12 @@ function underLease(
   return marked;
 }
 
-/** The configuration group is exempt, because a node reads it without a quorum to learn of its own loss. */
-function isUnreliable({ orderer }: Context, { home }: Replica): boolean {
-  return home !== metaId && orderer.isUnreliable(home);
+/**
+ * A node reads the configuration group's keys without a quorum: to learn of its own loss, to check whose history it rolls back
+ * to, and to admit its operator. The catalog of logs is users' data, so `readCatalog` makes no such exception.
+ */
+function isUnreliable(replica: Replica): boolean {
+  return replica.home !== metaId && replica.trust !== "valid";
 }
 
 /** A weak read may be stale, but must not come from a replica that has lost the group's history, or has another. */
@@ -95,7 +98,7 @@ function reliable(
   options: CallOptions | undefined,
   what: () => string,
 ): Promise<void> {
-  return isUnreliable(context, replica) ? confirmed(context, replica, options, what) : done;
+  return isUnreliable(replica) ? confirmed(context, replica, options, what) : done;
 }
 
 /**
@@ -141,7 +144,7 @@ async function recent(
 ): Promise<void> {
   const { freshness, requests, outages } = context;
   const { boundMs, after } = parseWanted(options);
-  const isRecent = freshness.isRecent(replica, boundMs) && !isUnreliable(context, replica);
+  const isRecent = freshness.isRecent(replica, boundMs) && !isUnreliable(replica);
   if (isRecent && freshness.hasPassed(replica, after)) return;
   if (underLease(context, replica, options, reads) === null) return;
   checkFollows(context, replica, what);
@@ -183,7 +186,7 @@ async function reached(
   what: () => string,
 ): Promise<void> {
   const after = parseAfter(text);
-  if (isUnreliable(context, replica)) await confirmed(context, replica, options, what);
+  if (isUnreliable(replica)) await confirmed(context, replica, options, what);
   await checkHistory(context, after, options);
   if (comparePositions(replica.applied, after) >= 0) return;
   await passed(context, replica, after, options, what);

@@ -49,10 +49,9 @@ export class Arbitration {
     return this.isAvailable && this.#options.replicas.arbiter!.machine.accepts(command);
   }
 
-  /** A replica that is withheld may have diverged. */
   endingOf({ name }: MultiGroupId): Ending | undefined {
     const { arbiter } = this.#options.replicas;
-    return arbiter?.replica.withheld === null ? arbiter.machine.records.get(name)?.ending : undefined;
+    return arbiter?.replica.trust === "invalid" ? undefined : arbiter?.machine.records.get(name)?.ending;
   }
 
   propose(proposals: readonly Arbitrated[], refused: () => void): void {

@@ -260,10 +260,9 @@ export class Delegate {
     );
   }
 
-  /** A replica that is withheld may have diverged. */
   #healthy(group: GroupId, service: number): Replica | undefined {
     const replica = this.#options.replicas.replicaOf(group, service);
-    return replica?.withheld === null && !replica.isLost ? replica : undefined;
+    return replica?.isHealthy ? replica : undefined;
   }
 }
 

@@ -37,10 +37,9 @@ export class LocalVotes {
     return status.kind === "yes" && !command.prepares ? this.lost.revise(replica, command, status) : status;
   }
 
-  /** A replica that is withheld may have diverged. */
   healthy(group: GroupId, service: number): Replica | undefined {
     const replica = this.#replicas.replicaOf(group, service);
-    return replica?.withheld === null && !replica.isLost ? replica : undefined;
+    return replica?.isHealthy ? replica : undefined;
   }
 
   isRemoved(group: GroupId): boolean {

@@ -83,7 +83,7 @@ export class Proposals {
     const { home } = replica;
     const refused = (): void => planned.forEach(onRefused);
     const isAble = hasGroup(topology, home) && groupById(topology, home).proposers.includes(self);
-    if (!isAble || replica.withheld !== null) return refused();
+    if (!isAble || replica.trust === "invalid") return refused();
     const outcomes = planned.flatMap(({ position, origin, service, participants, action }) =>
       action?.kind === "propose" ? { position, origin, service, participants, ending: action.ending } : []
     );

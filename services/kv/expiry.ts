@@ -87,8 +87,7 @@ export class Expiry {
       const coordinator = coordinatorOf(group);
       const { machine, replica } = replicas.kvs.get(group)!;
       const postponement = this.#postponements.get(machine);
-      // The deadlines of a withheld replica may be wrong or stale.
-      if (replica.withheld !== null || postponement?.isWaiting) return;
+      if (replica.trust === "invalid" || postponement?.isWaiting) return;
       const mustPostpone = postponement?.isOwed && coordinator === orderer.self;
       if (next === null || next > now && !mustPostpone || coordinator === 0 || this.#busy.has(group)) return;
       const { learners, leadMicros } = groupById(orderer.topology, group);

@@ -31,6 +31,12 @@ export function catalogGroup({ replicas: { catalogs, firstGroup } }: Context): G
   return catalogs.get(metaId)?.machine.hasMoved ? undefined : firstGroup;
 }
 
+/** A log that a call may use without `readCatalog`. An entry may be stale, but must not be from another history. */
+export function trustedEntry({ replicas }: Context, name: string): Homed | undefined {
+  const { replica, machine } = replicas.catalog();
+  return replica.trust === "invalid" ? undefined : machine.find(name);
+}
+
 /** Returns the catalog once it may serve a read of this consistency. */
 export async function readCatalog(
   context: Context,
@@ -43,8 +49,7 @@ export async function readCatalog(
     // A caller's position refers to the user groups, and implies nothing about the configuration group.
     const hasPosition = options?.consistency === "session" && options.after !== undefined ||
       options?.session !== undefined;
-    // `ready` exempts that group after the loss of a disk, but the catalog is users' data.
-    const needsQuorum = hasPosition || context.orderer.isUnreliable(metaId);
+    const needsQuorum = hasPosition || replicas.ownCatalog().replica.trust !== "valid";
     const own = needsQuorum ? { ...options, consistency: "linearizable" as const } : options;
     await ready(context, replicas.ownCatalog().replica, own, what);
   }

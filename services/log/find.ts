@@ -14,7 +14,7 @@ import { ready } from "../call/ready.ts";
 import { logService } from "../machines/command.ts";
 import { timerOf, withTimer } from "../phases.ts";
 import { type Hosted, unreachableGroup } from "../replica/replicas.ts";
-import { readCatalog } from "./catalog_calls.ts";
+import { readCatalog, trustedEntry } from "./catalog_calls.ts";
 import { asCreated, generationOf, type Homed, plainName } from "../machines/log/command.ts";
 import { closedSuccessor } from "../call/restore/restoring.ts";
 import type { LogMachine } from "../machines/log/machine.ts";
@@ -39,7 +39,7 @@ export function listed(
   name: string,
   options: ReadOptions | undefined,
 ): Homed | Promise<Homed | undefined> {
-  const log = context.replicas.catalog().machine.find(name);
+  const log = trustedEntry(context, name);
   if (log === undefined) return lookUp(context, name, options);
   // The catalog may be older or newer than the topology.
   const { topology } = context.orderer;
@@ -104,7 +104,7 @@ async function findGeneration(
       `Cannot use generation ${generation}: it must be a whole number from 0`,
     );
   }
-  let log = context.replicas.catalog().machine.find(name);
+  let log = trustedEntry(context, name);
   // The caller may have learned the generation from a node that is ahead of this one.
   if (
     log === undefined || generationOf(log.name) < generation || !isOpen(context.orderer.topology, log.home)

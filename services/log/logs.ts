@@ -22,7 +22,7 @@ import {
   type Fenced,
   type Outdated,
 } from "../machines/log/catalog.ts";
-import { hasLeftFirstGroup, orderInCatalog, readCatalog } from "./catalog_calls.ts";
+import { hasLeftFirstGroup, orderInCatalog, readCatalog, trustedEntry } from "./catalog_calls.ts";
 import { generationOf, type Homed, plainName, storedName } from "../machines/log/command.ts";
 import { type Found, hasArrived, isLost, knownLog, withoutConsistency } from "./find.ts";
 import { defaultGroup, isPlacedLikeKey } from "./placement.ts";
@@ -59,7 +59,7 @@ export class Logs {
     const isChosen = options?.group !== undefined;
     // Programs create their logs at every start. That must not wait for the configuration group, which spans
     // regions.
-    const known = context.replicas.catalog().machine.find(name);
+    const known = trustedEntry(context, name);
     const replaces = isLost(context, known, what);
     MARK: mark?.("restore: a lost log is replaced", replaces, known?.home ?? home);
     const isUsable = known !== undefined && !replaces &&

@@ -44,8 +44,7 @@ export class LocalTail {
     if (formatPosition(replica.applied) < after || replica.gaps.has(parseAfter(after))) return null;
     refuseLostRecords(context, log.home, name, after);
     const isUsable = reader.readsHere(replica.groups) &&
-      replica.withheld === null &&
-      !context.orderer.isUnreliable(log.home) && hasArrived(context, log) && !machine.isElsewhere(log.name);
+      replica.trust === "valid" && hasArrived(context, log) && !machine.isElsewhere(log.name);
     return isUsable ? new LocalTail(context, { ...log, ...hosted }, reader) : null;
   }
 

@@ -100,8 +100,7 @@ export async function reportOn(
 ): Promise<Report> {
   const { replicas, peers, orderer: { self } } = context;
   const committed = new Set(round.committed);
-  const healthy = (): readonly Replica[] =>
-    replicas.ofUsers.filter(({ withheld, isLost }) => withheld === null && !isLost);
+  const healthy = (): readonly Replica[] => replicas.ofUsers.filter(({ isHealthy }) => isHealthy);
   // A replica that lags must not draft an abort meanwhile.
   for (const replica of healthy()) {
     for (const parked of openIn(replica, round.lost)) {

@@ -14,6 +14,7 @@ import type { LogProgress } from "../../core/persistence.ts";
 import type { Position } from "../../core/position.ts";
 import type { Topology } from "../../core/topology.ts";
 import type { Leap, Times } from "../../core/timekeeper.ts";
+import type { Trust } from "../../core/view.ts";
 
 /**
  * For each group, the instance after which its log resumes. Everything up to these instances is ordered at or before
@@ -176,8 +177,8 @@ export interface Orderer {
   laggingGroups(): ReadonlySet<GroupId> | undefined;
   /** The groups in which this node is behind its coordinator by any amount, or has none. Not for frequent use. */
   groupsBehind(): readonly GroupId[];
-  /** Whether the local replicas of the group may be empty after the loss of a disk, or have diverged. */
-  isUnreliable(group: GroupId): boolean;
+  /** In this node's log of the group. For a replica, use `Replica.trust`. */
+  trustIn(group: GroupId): Trust;
   /** The names of the groups in which this node has a role but knows no coordinator. Used in timeout errors. */
   leaderless(): readonly string[];
   /** Whether the cluster keeps this group in every region, for global data. */

@@ -15,6 +15,7 @@ import {
   start,
 } from "../../core/position.ts";
 import { groupById, hasGroup } from "../../core/topology.ts";
+import type { Trust } from "../../core/view.ts";
 import { defaultServiceLimits } from "../limits.ts";
 import { Reader } from "../memory/bytes.ts";
 import { awaitedBy } from "./awaited.ts";
@@ -432,6 +433,21 @@ export class Replica {
   /** Whether the replica is waiting for a checkpoint. */
   get isLost(): boolean {
     return this.#isLost;
+  }
+
+  /** The one verdict on this state. Whatever reads or acts on it without a quorum checks this first. */
+  get trust(): Trust {
+    let least: Trust = this.withheld === null ? "valid" : "invalid";
+    for (const group of this.groups) {
+      const trust = this.#orderer.trustIn(group);
+      if (least === "valid" || trust === "invalid") least = trust;
+    }
+    return least;
+  }
+
+  /** Whether it follows the group's history, so that its votes count. */
+  get isHealthy(): boolean {
+    return !this.#isLost && this.trust !== "invalid";
   }
 
   #subscribe(): void {

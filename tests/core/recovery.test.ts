@@ -241,7 +241,7 @@ test(
     env.tick(3_000);
     env.input(1, { kind: "configure", topology });
     env.tick(3_000);
-    expect(everybody.map((id) => env.nodes.get(id)!.core!.isUnreliable(1))).toEqual([
+    expect(everybody.map((id) => env.nodes.get(id)!.core!.trustIn(1) === "invalid")).toEqual([
       true,
       false,
       false,

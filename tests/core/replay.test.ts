@@ -75,7 +75,7 @@ test("a replica whose group is not hosted yet is unreliable, unless the journal 
   });
   const added = 2;
   expect(core.view().groups.map(({ group }) => group)).not.toContain(added);
-  expect(core.isUnreliable(added)).toBe(false);
+  expect(core.trustIn(added)).toBe("valid");
   core.distrust();
-  expect(core.isUnreliable(added)).toBe(true);
+  expect(core.trustIn(added)).toBe("incomplete");
 });

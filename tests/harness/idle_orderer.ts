@@ -6,6 +6,7 @@ import { lanesOf } from "../../core/lanes.ts";
 import type { Position } from "../../core/position.ts";
 import { noTimes } from "../../core/timekeeper.ts";
 import type { Topology } from "../../core/topology.ts";
+import type { Trust } from "../../core/view.ts";
 import type {
   GroupOutage,
   MultiGroupOrderer,
@@ -82,8 +83,8 @@ export class IdleOrderer implements Orderer {
     return [];
   }
 
-  isUnreliable(_group: GroupId): boolean {
-    return false;
+  trustIn(_group: GroupId): Trust {
+    return "valid";
   }
 
   leaderless(): readonly string[] {

@@ -25,7 +25,7 @@ import type { CoreNode } from "../../../core/node.ts";
 import type { Outage } from "../../../core/outage.ts";
 import type { LogProgress } from "../../../core/persistence.ts";
 import type { Leap, Times } from "../../../core/timekeeper.ts";
-import type { NodeView } from "../../../core/view.ts";
+import type { NodeView, Trust } from "../../../core/view.ts";
 import { mustSync } from "../../../services/machines/must_sync.ts";
 import type { Journal } from "../../storage/journal/journal.ts";
 import type { Clock } from "../../runtime.ts";
@@ -196,8 +196,8 @@ export class Host {
     return this.#core.lagging();
   }
 
-  isUnreliable(group: GroupId): boolean {
-    return this.#core.isUnreliable(group);
+  trustIn(group: GroupId): Trust {
+    return this.#core.trustIn(group);
   }
 
   underLease(subscription: number): Undelivered | null {

@@ -24,7 +24,7 @@ import type { Undelivered } from "../../../core/group/read_leases/holding.ts";
 import { lanesOf } from "../../../core/lanes.ts";
 import type { Position } from "../../../core/position.ts";
 import { errorFrom, type Parts } from "../../../core/reasons.ts";
-import type { NodeView } from "../../../core/view.ts";
+import type { NodeView, Trust } from "../../../core/view.ts";
 import type {
   GroupOutage,
   MultiGroupOrderer,
@@ -357,9 +357,9 @@ export class HostOrderer implements Orderer {
     return this.#host ?? undefined;
   }
 
-  isUnreliable(group: GroupId): boolean {
-    if (group === metaId && this.isMetaFilled()) return false;
-    return this.#host?.isUnreliable(group) ?? false;
+  trustIn(group: GroupId): Trust {
+    const trust = this.#host?.trustIn(group) ?? "valid";
+    return trust === "incomplete" && group === metaId && this.isMetaFilled() ? "valid" : trust;
   }
 
   leaderless(): readonly string[] {

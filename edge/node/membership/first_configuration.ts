@@ -129,7 +129,7 @@ export class FirstConfiguration {
 
   async #poll(options: CallOptions): Promise<void> {
     const { context: { orderer, upgraded, mono }, kv, node } = this.#options;
-    if (!orderer.isUnreliable(metaId) && await this.#adopt("local", options)) return;
+    if (orderer.trustIn(metaId) === "valid" && await this.#adopt("local", options)) return;
     if (orderer.coordinatorOf(metaId) === 0) {
       if (!this.#gate.isOpen && !this.#isAsking) void this.#askPeers(options);
       return;

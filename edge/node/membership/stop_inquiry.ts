@@ -131,7 +131,7 @@ export class StopInquiry implements Stops {
       voting,
       isBehind: view.toReplay > 0 || view.isDiverged || (view.behind?.ms ?? 0) > behindMsMax ||
         orderer.laggingGroups()?.has(id) === true ||
-        replicas.some(({ home, isLost }) => home === id && isLost),
+        replicas.some(({ home, isHealthy }) => home === id && !isHealthy),
       epoch: { number: view.epoch, acceptors, isSettled: !view.isUnsettled },
       ...view.coordinates !== 0 && {
         leaseHolders,

@@ -17,7 +17,7 @@ export function rangeSizes({ orderer: { topology }, replicas, peers }: Context):
   const sizes = new Map<KeyRange, Size>();
   for (const [group, owned] of Map.groupBy(ranges, ({ group }) => group)) {
     const hosted = replicas.kvs.get(group);
-    if (hosted === undefined || hosted.replica.withheld !== null || !peers.serves(group)) continue;
+    if (hosted?.replica.trust !== "valid" || !peers.serves(group)) continue;
     sizesIn(hosted.machine, owned).forEach((size, at) => sizes.set(owned[at]!, size));
   }
   return ranges.map((range) => ({

@@ -152,7 +152,7 @@ export class Scheduler {
   #mayAppend(group: GroupId, machine: QueueMachine): boolean {
     const { orderer, orderer: { topology }, replicas, restoreGate, times } = this.#context;
     const hosted = replicas.queues.get(group);
-    return !this.#isClosed && hosted?.machine === machine && hosted.replica.withheld === null &&
+    return !this.#isClosed && hosted?.machine === machine && hosted.replica.trust !== "invalid" &&
       hasGroup(topology, group) && orderer.coordinatorOf(group) !== 0 && topology.order.merge === "ts" &&
       times().trust !== "unknown" && restoreGate.refusal(group, () => "run schedules") === null;
   }

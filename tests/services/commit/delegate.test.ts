@@ -27,8 +27,7 @@ const part = {
 function setUp() {
   const replica = {
     home: 1,
-    withheld: null,
-    isLost: false,
+    isHealthy: true,
     applied: start as Position,
     restoredAt: start as Position,
     parking: { find: () => undefined, commits: new Commits() },

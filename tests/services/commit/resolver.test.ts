@@ -52,7 +52,7 @@ async function setUp(
     block() {},
     decide: (one: Parked, commits: boolean) => one.decision = commits,
   };
-  const replica = { home: 1, withheld: null, applied: later.position, parking };
+  const replica = { home: 1, trust: "valid", isHealthy: true, applied: later.position, parking };
   let onNote = (_from: NodeId, _bytes: Uint8Array): void => {};
   const node = Object.assign(new IdleOrderer(1, topology, 1), {
     listen: (listener: typeof onNote) => onNote = listener,

@@ -93,7 +93,7 @@ export async function usageOf(
     },
     replicas: shards.flatMap(({ id }) => {
       const hosted = replicas.kvs.get(id);
-      if (hosted === undefined || hosted.replica.withheld !== null || !peers.serves(id)) return [];
+      if (hosted?.replica.trust !== "valid" || !peers.serves(id)) return [];
       const { machine } = hosted;
       const { entries, bytes } = machine.stats();
       return {
