@@ -221,6 +221,18 @@ export class Directory implements IndirectLiveness {
     };
   }
 
+  /** See `NodeView`. Nodes begin to report only once some node lacks a group, so heartbeats count too. */
+  hosts(): Map<GroupId, Set<NodeId>> {
+    const { peers, now, self, topology } = this.#context;
+    return new Map(topology.groups.map(({ id }) => {
+      const shape = this.#groups.get(id)?.shape;
+      const heard = shape?.others.filter((node) => peers.hears(node, now)) ?? [];
+      const reported = this.#byGroup.get(id)?.map(({ node }) => node) ?? [];
+      const others = [...heard, ...reported].filter((node) => !peers.suspected(node, now));
+      return [id, new Set(shape === undefined ? others : [self, ...others])];
+    }));
+  }
+
   /** All other nodes: the contacts as this node hears them, and the rest as reported. */
   peers(): PeerView[] {
     const { peers, now, self, topology } = this.#context;

@@ -489,6 +489,7 @@ export class CoreNode {
         })),
       },
       groups: [...this.#groups.values()].map((group) => group.view()),
+      hosts: this.#directory.hosts(),
       subscriptions: [...this.#merges].map((merge) => merge.view()),
       peers: this.#directory.peers(),
       incarnation: this.#context.incarnation,

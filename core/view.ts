@@ -207,6 +207,8 @@ export interface NodeView {
   readonly groups: readonly GroupView[];
   /** The others. Absent if every node hosts every group. */
   readonly outside?: readonly OutsideView[];
+  /** The nodes that are up and receive each group's log, even if they have lost their role (R17). */
+  readonly hosts?: ReadonlyMap<GroupId, ReadonlySet<NodeId>>;
   readonly subscriptions: readonly SubscriptionView[];
   readonly peers: readonly PeerView[];
   /** Identifies this run of the node. */

@@ -2,7 +2,14 @@
 import type { NodeId } from "../../../core/ids.ts";
 import type { PendingKind } from "../../../core/reason_kinds.ts";
 import type { PendingReason, Reason } from "../../../core/reasons.ts";
-import { allGroups, groupName, metaId, newcomersOf } from "../../../core/topology.ts";
+import {
+  allGroups,
+  groupName,
+  type GroupSpec,
+  hasRole,
+  metaId,
+  newcomersOf,
+} from "../../../core/topology.ts";
 import { everyGroup, type NodeView } from "../../../core/view.ts";
 import type { ClusterDocument } from "../document/document.ts";
 import { pendingLosses } from "../recovery/give_up.ts";
@@ -83,7 +90,7 @@ export function pendingChanges(document: ClusterDocument, view: NodeView): Pendi
     text: `${name} leaves as soon as no group needs it`,
   }));
   const learning = document.groups.flatMap((group): PendingReason[] => {
-    if (group.next === undefined) return [];
+    if (group.next === undefined) return formerHosts(document, group, view, seen.get(group.id)?.missing);
     const newcomers = newcomersOf(group).map((node) => names.get(node) ?? node);
     return [
       {
@@ -144,6 +151,22 @@ export function pendingChanges(document: ClusterDocument, view: NodeView): Pendi
     ...leaving,
     ...draining(document, view),
   ];
+}
+
+/** A node without a role stores new writes until it has left the group. Without a quorum there are none, and it must stay. */
+function formerHosts(
+  { nodes }: ClusterDocument,
+  group: GroupSpec,
+  view: NodeView,
+  missing: readonly NodeId[] = [],
+): PendingReason[] {
+  const hosts = view.hosts?.get(group.id);
+  const former = nodes.filter(({ id }) => hosts?.has(id) && !hasRole(group, id)).map(({ name }) => name);
+  if (former.length === 0 || missing.length > 0 || !hasSettled(group, view)) return [];
+  const text = `group ${group.name} waits until ${former.join(", ")} ${
+    former.length === 1 ? "has" : "have"
+  } left it`;
+  return [{ kind: "learners-changing", subject: group.name, text }];
 }
 
 function pendingShards(
