@@ -34,11 +34,11 @@ export interface RoleChange {
 export interface Abandoned {
   /** Counts the rollbacks in one incarnation, from 1. */
   readonly number: number;
-  /** The entries came after `behind`, and went up to `upTo`. */
+  /** The entries came after `behind`, and went up to `upTo`. The range begins too early where the log does not tell. */
   readonly behind: Position;
   readonly upTo: Position;
   readonly entries: number;
-  /** Number of commands in them, as far as the log still shows. */
+  /** An upper bound, like `entries`. */
   readonly commands: number;
 }
 

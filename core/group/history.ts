@@ -191,7 +191,7 @@ export class History {
   }
 
   /** The first `start` that only one of the histories has; null if they may part before those that the probe names. */
-  #partingFrom({ instance, started }: Named): Instance | null {
+  #partingFrom({ instance, started }: Pick<Named, "instance" | "started">): Instance | null {
     const [oldest] = started;
     const both = [...started, ...this.#group.frontier.started];
     const isShared = (start: Started): boolean => both.filter((one) => isSameStart(one, start)).length > 1;
@@ -267,13 +267,10 @@ export class History {
    * Records the rollback when this node resumes from a peer's checkpoint. What only this node had
    * decided is lost.
    */
-  giveUp({ instance, started }: SnapshotMetadata): void {
+  giveUp(theirs: SnapshotMetadata): void {
     MARK: mark?.("recovery: a diverged log is rolled back");
-    const { log, frontier, id, context } = this.#group;
-    const parting = started.find((start) =>
-      start.instance <= log.decided && !frontier.started.some((own) => isSameStart(own, start))
-    );
-    const first = this.#adoptsFrom ?? parting?.instance ?? Math.min(instance, log.decided);
+    const { log, id, context } = this.#group;
+    const first = this.#adoptsFrom ?? this.#earliestLost(theirs);
     const before = log.summary(first - 1) ?? log.indexedSummary(first);
     const end = log.summary(log.decided)!;
     const { order } = context.topology;
@@ -289,6 +286,18 @@ export class History {
     this.#divergent.clear();
     this.#probed.clear();
     this.#readBack.clear();
+  }
+
+  /** The first entry that may differ. Both sides remember only their newest starts, so it may be the first of all. */
+  #earliestLost({ instance, started }: SnapshotMetadata): Instance {
+    const { log, frontier: { started: own } } = this.#group;
+    const upTo = Math.min(instance, log.decided);
+    const theirs = started.filter((start) =>
+      start.instance >= (own[0]?.instance ?? 0) && start.instance <= upTo
+    );
+    if (!own.some((start) => theirs[0] !== undefined && isSameStart(start, theirs[0]))) return 1;
+    // If all starts are the same, a quorum has lost the last ballot and begun it again.
+    return this.#partingFrom({ instance: upTo, started: theirs }) ?? theirs.at(-1)!.instance;
   }
 
   /**

@@ -285,13 +285,10 @@ export class Log {
     return low === 0 ? this.#trimmed + 1 : this.#sparseIndex[low - 1]!.instance;
   }
 
-  /**
-   * The timestamps and slots used before an evicted instance, as precisely as the sparse index
-   * allows.
-   */
+  /** A lower bound on the timestamps and slots used before an evicted instance. It is zero for a trimmed one. */
   indexedSummary(instance: Instance): Pick<Summary, "stamp" | "slots"> {
     const indexEntry = this.#sparseIndex.findLast((one) => one.instance <= instance);
-    return indexEntry ? { stamp: indexEntry.stamp - 1, slots: indexEntry.slotBase } : this.#trimmedEnd;
+    return indexEntry ? { stamp: indexEntry.stamp - 1, slots: indexEntry.slotBase } : { stamp: 0, slots: 0 };
   }
 
   /**

@@ -123,7 +123,7 @@ export type Happening =
   | { readonly kind: "differs"; readonly group: string; readonly peers: readonly string[] }
   /**
    * This node rolled back entries that diverged from the quorum's log, after position `behind` and up to `upTo`.
-   * `commands` counts only those that were still in the log.
+   * They had at most `commands` commands. If the log no longer shows where they began, `behind` is too early.
    */
   | {
     readonly kind: "gave-up";
@@ -305,7 +305,7 @@ export function describe(event: Happening): string {
         "a disk on one side lost decided entries; the group continues with the quorum's history";
     case "gave-up":
       return `rolled back diverged entries in group ${event.group}, after position ${event.behind} and up to ${event.upTo} ` +
-        `(at least ${event.commands} ${
+        `(at most ${event.commands} ${
           event.commands === 1 ? "command" : "commands"
         }): a quorum lost them and decided different ones`;
     case "state-differs":

@@ -253,7 +253,7 @@ test("a diverged history, and its rollback", () => {
   };
   expect(scene.after(100)).toEqual([
     "rolled back diverged entries in group g1, after position 0000000000000a000100 and up to 0000000000000c000100 " +
-    "(at least 3 commands): a quorum lost them and decided different ones",
+    "(at most 3 commands): a quorum lost them and decided different ones",
   ]);
   expect(scene.after(100)).toEqual([]);
 });

@@ -55,7 +55,7 @@ test(
       for (const node of quorum) await again(() => node.services.kv.get("key/1"));
       expect(digests(third)).toEqual(digests(quorum[0]!));
       expect(group(third).abandoned).toMatchObject({ number: 1 });
-      // `commands` leaves out what n3 has trimmed, which may be all of them. tests/data/diverged.txt checks it.
+      expect(lost.ok && formatPosition(group(third).abandoned!.behind) < lost.version).toBe(true);
       expect(lost.ok && formatPosition(group(third).abandoned!.upTo) > lost.version).toBe(true);
       // A peer learns of the rollback from the next consistency probe, up to a second later.
       await until("no peer lists n3", () => quorum.every((node) => group(node).divergent.length === 0));
