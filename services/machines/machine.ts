@@ -147,7 +147,7 @@ export interface Machine extends Partial<State> {
   poll?(now: Millis, unreadMs: Millis): void;
   /** KV machine only: called when a parked command is released. `act` applies its changes. */
   release?(position: Position, claims: readonly Claim[], act: () => void): void;
-  /** KV machine only: called after the release, or after a restore has replaced parked commands, for which watches may wait. */
+  /** KV machine only: called after the release, or at the end of a restore, once the parked commands are replaced too. */
   released?(claims: readonly Claim[], isRestored: boolean): void;
   /** A hash of the whole state. */
   digest(): string;

@@ -499,7 +499,7 @@ export class History {
 
   /**
    * Switches to a restored state at `position`, which last changed at `newest`. Cursors continue in its history, if that
-   * reaches back to them. Notifies all listeners.
+   * reaches back to them. The listeners wait for `endRestore`: until then, they would see the old parked commands.
    */
   restart(position: Position, newest: Position, files: DataFiles, stored: StoredHistory | null): void {
     this.#changes = this.#attach(stored?.changes ?? new Changes(newest, files));
@@ -508,11 +508,11 @@ export class History {
     this.#purging = this.#unpurged = null;
     this.#evictor.restart(this.#changes, stored?.large ?? null);
     this.arrivals.restore(stored?.arrivals ?? null);
-    // All cursors move first, since one listener may take from the cursor of another.
-    this.#listeners.each((listener) => {
-      this.seek(listener.cursor);
-      this.#schedule(listener);
-    });
+    this.#listeners.each(({ cursor }) => void this.seek(cursor));
+  }
+
+  endRestore(): void {
+    this.#listeners.each(this.#schedule);
     this.#listeners.callDue();
   }
 

@@ -209,7 +209,7 @@ export class KvMachine implements Machine {
   }
 
   released(claims: readonly Claim[], isRestored: boolean): void {
-    if (isRestored) this.history.wake({ from: "", to: null });
+    if (isRestored) this.history.endRestore();
     if (this.deadlines.size > 0 && claims.some((claim) => keysOf(claim) !== null)) this.onDeadline();
   }
 

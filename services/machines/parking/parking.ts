@@ -544,9 +544,7 @@ export class Parking implements Machine {
     for (const parked of [...before, ...this.all]) {
       if (parked.participants.length > 0) this.events.changed(parked);
     }
-    if (before.length > 0) {
-      this.#host.machines[kvService]?.released?.(before.flatMap(({ claims }) => claims), true);
-    }
+    this.#host.machines[kvService]?.released?.(before.flatMap(({ claims }) => claims), true);
     for (const parked of before) wake(parked, "replaced", this.#host);
   }
 
