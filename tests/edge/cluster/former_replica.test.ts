@@ -8,6 +8,16 @@ import { reaching } from "../../harness/marks.ts";
 import { slow } from "../../harness/slow.ts";
 import { until } from "../../harness/until.ts";
 
+/** Returns once n2 has no role in `own`, and only has to leave it. */
+async function takeRoles(cluster: Cluster): Promise<void> {
+  const { admin } = cluster.node("n1");
+  await admin.setGroup("own", { acceptors: ["n3"], learners: ["n3"] });
+  await until(
+    "only n2 is awaited",
+    async () => (await admin.config()).pending.join() === "group own waits until n2 has left it",
+  );
+}
+
 async function giveUpAfter(
   lose: (cluster: Cluster) => unknown,
   { acceptors = ["n3"], asked = ["n1", "n2"] } = {},
@@ -38,10 +48,7 @@ async function giveUpAfter(
     holder: 1_000,
     groups: [{ group: 2, instance: 1 }],
   });
-  expect(await cluster.carillon("n1", "groups set own --acceptors n3 --learners n3".split(" ")))
-    .toMatchObject({
-      code: 0,
-    });
+  await takeRoles(cluster);
   await until("n2 has dropped its replica", () => cluster.at("n2").replicas.every(({ home }) => home !== 2));
   await lose(cluster);
   await cluster.sleep(5_000);
@@ -125,7 +132,7 @@ async function startLeaving(): Promise<Cluster> {
   });
   await cluster.settled();
   for (let key = 0; key < keys; key++) await cluster.node("n3").kv.put(`z${key}`, "x".repeat(500));
-  await cluster.carillon("n1", "groups set own --acceptors n3 --learners n3".split(" "));
+  await takeRoles(cluster);
   await cluster.sleep(1_400);
   return cluster;
 }
