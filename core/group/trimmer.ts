@@ -63,9 +63,15 @@ export class Trimmer {
     this.trimAgreed();
   }
 
-  /** Whether a peer is about to fetch entries. */
+  /** Whether a peer still depends on this log. One that has the checkpoint, and can fetch from any holder, does not. */
   get isHeld(): boolean {
-    return [...this.#holds.values()].some(({ peer }) => peer !== this.#group.context.self);
+    const group = this.#group;
+    return [...this.#holds.values()].some(({ peer, instance }) => {
+      if (peer === group.context.self) return false;
+      const beat = group.beatOf(peer);
+      return beat === null || beat.safe < instance ||
+        group.shape.holders.some((node) => (group.beatOf(node)?.trimmed ?? 0) > beat.decided);
+    });
   }
 
   /** `instance` is null once this holder has what it needs. */

@@ -41,6 +41,23 @@ test("a proposer gets its commands ordered, and has no record of the group", () 
   expect(env.nodes.get(4)!.journal.filter((record) => "group" in record)).toEqual([]);
 });
 
+test("a former replica holds its log for a peer only until that has the checkpoint", () => {
+  const env = started();
+  env.input(3, {
+    kind: "hold",
+    holder: 1,
+    peer: 2,
+    groups: [{ group: 1, instance: env.view(3, 1)!.decided }],
+  });
+  configure(env, { ...first, groups: [{ ...first.groups[0]!, learners: [2] }] });
+  env.input(3, { kind: "unsubscribe", subscription: 1 });
+  env.tick(2_000);
+  expect(env.view(3, 1)).not.toBeNull();
+  env.checkpoint(2);
+  env.tick(2_000);
+  expect(env.view(3, 1)).toBeNull();
+});
+
 test("a former acceptor votes until its epoch ends, also after a restart, and then keeps only a base", () => {
   const env = started();
   env.crash(3);
