@@ -34,7 +34,7 @@ export class Directory implements IndirectLiveness {
   #reachable: ReadonlySet<NodeId> = new Set();
   /** When each node that has been reachable stopped being so. */
   readonly #lostAt = new Map<NodeId, Millis>();
-  /** The nodes whose heartbeats a reachable neighbour misses. */
+  /** The nodes whose heartbeats a reachable neighbour misses, or that miss its own. */
   #missed: ReadonlySet<NodeId> = new Set();
   #byGroup = new Map<GroupId, Reported[]>();
   /** The contacts from which `#reachable` was derived. */
@@ -100,7 +100,9 @@ export class Directory implements IndirectLiveness {
     const isListed = (node: NodeId): boolean => this.#contacts.isNeighbour(node);
     const content = {
       hears: heard.filter((node) => isListed(node) && peers.isHeard(node)).sort((a, b) => a - b),
-      misses: [...peers.nodes].filter((node) => isListed(node) && peers.suspected(node, now)),
+      misses: [...peers.nodes].filter((node) =>
+        isListed(node) && (peers.suspected(node, now) || peers.deaf(node, now))
+      ),
       groups: [...this.#groups.values()].filter(({ shape, rejoining }) =>
         !shape.isFollower && !rejoining.awaitsCopy
       ).map(reportOf),
@@ -224,11 +226,14 @@ export class Directory implements IndirectLiveness {
   /** See `NodeView`. Nodes begin to report only once some node lacks a group, so heartbeats count too. */
   hosts(): Map<GroupId, Set<NodeId>> {
     const { peers, now, self, topology } = this.#context;
+    // A deaf node receives no log, and would never learn that it must leave.
+    const receives = (node: NodeId): boolean =>
+      !peers.suspected(node, now) && !peers.deaf(node, now) && !this.#missed.has(node);
     return new Map(topology.groups.map(({ id }) => {
       const shape = this.#groups.get(id)?.shape;
       const heard = shape?.others.filter((node) => peers.hears(node, now)) ?? [];
       const reported = this.#byGroup.get(id)?.map(({ node }) => node) ?? [];
-      const others = [...heard, ...reported].filter((node) => !peers.suspected(node, now));
+      const others = [...heard, ...reported].filter(receives);
       return [id, new Set(shape === undefined ? others : [self, ...others])];
     }));
   }

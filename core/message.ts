@@ -318,7 +318,7 @@ export interface Report {
   readonly incarnation: number;
   /** A higher one replaces the report. */
   readonly version: number;
-  /** The neighbours whose heartbeats arrive, and those that it suspects. */
+  /** The neighbours whose heartbeats arrive, and those that it suspects or that are deaf to it. */
   readonly hears: readonly NodeId[];
   readonly misses: readonly NodeId[];
   readonly groups: readonly GroupReport[];

@@ -58,6 +58,26 @@ test("a former replica holds its log for a peer only until that has the checkpoi
   expect(env.view(3, 1)).toBeNull();
 });
 
+test("a node that hears no one does not count as a host, since it would never learn that it must leave", () => {
+  // The root of the tree seeks no parent, so some nodes know of it only from reports.
+  const nodes = Array.from({ length: 9 }, (_, at) => ({ name: `n${at + 1}`, region: `r${at % 3}` }));
+  const withLearners = (...learners: string[]): Topology => ({
+    ...parseTopology({ nodes, groups: [{ name: "g1", acceptors: ["n2", "n3"], learners }] }),
+    changes: true,
+  });
+  const env = new CoreEnv(withLearners("n1", "n2"), "sync");
+  for (const id of env.nodes.keys()) env.start(id);
+  env.tick(2_000);
+  const others = [...env.nodes.keys()].filter((id) => id !== 1);
+  const counting = (): NodeId[] =>
+    others.filter((id) => env.nodes.get(id)!.core!.view().hosts!.get(1)!.has(1));
+  expect(counting()).toEqual(others);
+  for (const id of others) env.cut(id, 1);
+  for (const id of others) env.input(id, { kind: "configure", topology: withLearners("n2") });
+  env.tick(6_000);
+  expect(counting()).toEqual([]);
+});
+
 test("a former acceptor votes until its epoch ends, also after a restart, and then keeps only a base", () => {
   const env = started();
   env.crash(3);
