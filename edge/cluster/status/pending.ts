@@ -21,7 +21,7 @@ import { unacknowledgedBy } from "../changes/removal.ts";
 import { quoted } from "../document/refusals.ts";
 import { hasSettled } from "../document/voters.ts";
 import type { UnmetReason } from "../document/unmet.ts";
-import { unfitFor } from "../document/sickness.ts";
+import { type HealthView, unfitFor } from "../document/sickness.ts";
 import { unfitSpares } from "../changes/regions/repair.ts";
 
 /** What happens next, for each kind that `pending` has. */
@@ -157,11 +157,15 @@ export function pendingChanges(document: ClusterDocument, view: NodeView): Pendi
 function formerHosts(
   { nodes }: ClusterDocument,
   group: GroupSpec,
-  view: NodeView,
+  view: HealthView,
   missing: readonly NodeId[] = [],
 ): PendingReason[] {
   const hosts = view.hosts?.get(group.id);
-  const former = nodes.filter(({ id }) => hosts?.has(id) && !hasRole(group, id)).map(({ name }) => name);
+  // A full disk stores no writes. Nor does it save the change, and the node stays until it has.
+  const isFull = (id: NodeId): boolean =>
+    view.sick?.some(({ node, symptom }) => node === id && symptom === "disk-full") === true;
+  const former = nodes.filter(({ id }) => hosts?.has(id) && !hasRole(group, id) && !isFull(id))
+    .map(({ name }) => name);
   if (former.length === 0 || missing.length > 0 || !hasSettled(group, view)) return [];
   const text = `group ${group.name} waits until ${former.join(", ")} ${
     former.length === 1 ? "has" : "have"

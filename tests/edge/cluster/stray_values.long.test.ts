@@ -47,6 +47,24 @@ test("a change waits for the first node that loses a replica, and not for one th
   expect(await setLearners("n1")).toMatchObject({ code: 0 });
 });
 
+test("a change does not wait for a former replica whose disk is too full to save it", async () => {
+  const nodes = ["n1", "n2", "n3"].map((name) => ({ name }));
+  const groups = [{ name: "main", acceptors: ["n1"], learners: ["n1", "n2", "n3"], keys: [{}] }];
+  await using cluster = await Cluster.start(withMeta(parseTopology({ nodes, groups })), {
+    durability: "sync",
+  });
+  await cluster.settled();
+  const { admin, kv } = cluster.node("n1");
+  cluster.machine("n3").disk.full = true;
+  await kv.put("key", "value");
+  await admin.setGroup("main", { learners: ["n1", "n2"] });
+  let pending: readonly string[] = [];
+  await until(() => `nothing is pending: ${pending}`, async () => {
+    ({ pending } = await admin.config());
+    return pending.length === 0;
+  }, 20_000);
+});
+
 test("a wiped node proposes no value to the group that its key has left", async () => {
   await using cluster = await start(3);
   const words = ["keys", "move", "sin", "--prefix", "fra/42/"];
