@@ -36,6 +36,7 @@ import { Persistence } from "./persistence.ts";
 import { start } from "./position.ts";
 import { Prng } from "./prng.ts";
 import { Reads } from "./reads.ts";
+import { viewOfNode } from "./node_view.ts";
 import { Outside } from "./outside.ts";
 import { Relay } from "./relay.ts";
 import { Timekeeper, type Times } from "./timekeeper.ts";
@@ -479,22 +480,8 @@ export class CoreNode {
   }
 
   view(): NodeView {
-    const { topology, isSparse } = this.#context;
-    const outside = isSparse ? topology.groups.filter(({ id }) => !this.#groups.has(id)) : null;
-    return {
-      ...outside !== null && {
-        outside: outside.map((spec) => ({
-          ...this.#directory.viewOf(spec),
-          pendingCommands: this.#outside.pendingCommands(spec.id),
-        })),
-      },
-      groups: [...this.#groups.values()].map((group) => group.view()),
-      hosts: this.#directory.hosts(),
-      subscriptions: [...this.#merges].map((merge) => merge.view()),
-      peers: this.#directory.peers(),
-      incarnation: this.#context.incarnation,
-      isDuplicate: this.#context.peers.isReportedDuplicate(this.#context.now),
-    };
+    const parts = { groups: this.#groups, merges: this.#merges, directory: this.#directory };
+    return viewOfNode(this.#context, { ...parts, outside: this.#outside });
   }
 
   #start(now: Now): void {

@@ -248,7 +248,8 @@ test("an away founder is one whose incarnation is known, and no node once all su
   const document = initialDocument(withMeta(parseTopology({ nodes: nodesIn({ fra: 4 }) })), {});
   const foundersWith = (seen: [number, number][], from = document) => {
     const incarnations = Object.assign(new Map([[1, 7], [2, 7]]), { seen: new Map(seen) });
-    return withGroup(from, { name: "fra", survive: "node", replicas: 3 }, incarnations).groups[1]!.founders!;
+    return withGroup(from, { name: "fra", survive: "node", replicas: "home" }, incarnations).groups[1]!
+      .founders!;
   };
   expect(foundersWith([[4, 9]])).toMatchObject({ acceptors: [1, 2, 4], lives: [7, 7, 9] });
   expect(() => foundersWith([])).toThrow("nodes remove fra-3");
