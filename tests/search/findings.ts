@@ -14,15 +14,21 @@ const cluster: readonly Finding[] = [{
 }, {
   name: "former-replica-stores-new-values",
   summary:
-    "A node that has lost its replica of a group still stores new writes for about two seconds after the change has ended. `rollout restore --region` can thus write restored values to the journals of the region that stood in. Those nodes erase them after they have left the group. The replica lingers for calls in flight, and nothing reports that as pending. The life test can fail on it.",
+    "A change does not wait for a former replica that is down, cut off or out of disk space. If that recovers, it can store newer writes until it has left the group, and then erases them. A former acceptor needs entries in order to leave. Found by reading.",
   harm: "wrong data",
-  evidence: { kind: "test", file: "tests/edge/cluster/stray_values.long.test.ts" },
+  evidence: { kind: "code", file: "core/directory.ts", quote: "[...heard, ...reported].filter(receives)" },
 }, {
-  name: "watch-reports-stale-renewal",
+  name: "hung-former-replica-delays-change",
   summary:
-    "A watch with `renewals` may report one outdated expiry time during a state transfer. Found by reading.",
-  harm: "wrong answer",
-  evidence: { kind: "code", file: "services/kv/renewed.ts", quote: "const step = this.#round?.next();" },
+    "A former replica whose disk hangs cannot leave its group, and keeps the change pending. So does one with a full disk, at nodes that are not its direct peers. Found by reading.",
+  harm: "transient",
+  evidence: { kind: "code", file: "edge/cluster/status/pending.ts", quote: 'symptom === "disk-full"' },
+}, {
+  name: "restart-needs-space-to-rewrite",
+  summary:
+    "A start rewrites the journal's tail before it has looked for the reserve. On a full copy-on-write file system, it fails until an operator frees space. Found by reading.",
+  harm: "lasting",
+  evidence: { kind: "code", file: "edge/storage/journal/recovery.ts", quote: "await rewriteTail(" },
 }, {
   name: "trimmed-copy-blocks-group",
   summary:
@@ -36,24 +42,14 @@ const cluster: readonly Finding[] = [{
   harm: "transient",
   evidence: { kind: "code", file: "core/group/history.ts", quote: "isSame ? this.#divergent.delete(from)" },
 }, {
-  name: "diverged-catalog-serves-reads",
-  summary:
-    "Until it rolls back, a diverged replica of the configuration group serves weak reads of the catalog of logs from its lost history. Found by reading.",
-  harm: "wrong answer",
-  evidence: {
-    kind: "code",
-    file: "services/call/ready.ts",
-    quote: "home !== metaId && orderer.isUnreliable(home)",
-  },
-}, {
   name: "rollback-event-starts-late",
   summary:
-    "If the log was trimmed, the `gave-up` event names too late a start, and so too few lost writes. Found by reading.",
+    "If a quorum loses a ballot, begins it again at the same instance and then holds another election, the `gave-up` event starts at that election, and omits earlier lost writes. Found by reading.",
   harm: "wrong answer",
   evidence: {
     kind: "code",
     file: "core/group/history.ts",
-    quote: "log.summary(first - 1) ?? log.indexedSummary(first)",
+    quote: "this.#partingFrom({ instance: upTo, started: theirs })",
   },
 }, {
   name: "rollback-drops-good-checkpoint",
