@@ -6,7 +6,7 @@ import { deliveredAt, order, startCores, tickUntil } from "./kit.ts";
 
 test.each([["coordinator", 1], ["follower", 3]])(
   "a %s without room takes its commands later, even if each is larger than the room",
-  (_, node) => {
+  (_: string, node: number) => {
     const env = startCores(3);
     env.input(node, { kind: "room", bytes: 0 });
     for (const text of ["first", "second"]) env.propose(1, 1, text);
