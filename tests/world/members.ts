@@ -42,6 +42,8 @@ export class Members {
   readonly #departed = new Set<NodeId>();
   /** The machines whose invitation no node has accepted. */
   readonly #uninvited = new Set<NodeId>();
+  /** The broken machines that are removed because a refusal has asked for it. */
+  readonly #lost = new Set<NodeId>();
   #hasOptedIn = false;
   #tasks = 0;
 
@@ -99,6 +101,7 @@ export class Members {
     const { membership, sharding, death } = this.#world.plan;
     return node === membership?.peer && membership.departure !== null ||
       node === death?.node && death.removedAt !== undefined || this.#uninvited.has(node) ||
+      this.#lost.has(node) ||
       sharding?.removals?.some((removal) => removal.node === node) === true;
   }
 
@@ -110,6 +113,15 @@ export class Members {
   switchOff(node: NodeId): void {
     this.#departed.add(node);
     this.#world.crash(this.#world.machines.get(node)!, "power");
+  }
+
+  /** Follows the advice of a refusal, unless the plan removes the node anyway. */
+  async removeLost(node: NodeId): Promise<void> {
+    const { death, membership } = this.#world.plan;
+    const isPlanned = node === death?.node && (death.removedAt !== undefined || node === membership?.peer);
+    if (isPlanned || this.#lost.has(node)) return;
+    this.#lost.add(node);
+    await this.#retry(`n${node} is removed`, removeNode(`n${node}`));
   }
 
   async #die({ at, node, removedAt }: Death): Promise<void> {

@@ -11,6 +11,7 @@ import { type ClusterDocument, initialDocument } from "../../../edge/cluster/doc
 import { advanceMove, cancelMoves, startMove } from "../../../edge/cluster/changes/keys.ts";
 import { startLogMoves } from "../../../edge/cluster/changes/log_moves.ts";
 import { removeGroup } from "../../../edge/cluster/changes/removal.ts";
+import { slow } from "../../harness/slow.ts";
 import { written } from "../features/layouts.ts";
 import { drawPlan } from "../plan.ts";
 import { runPlan } from "../run.ts";
@@ -105,3 +106,38 @@ test.each(
   });
   expect(failure).toMatchObject({ check: "orders", message: expect.stringMatching(message) });
 }, 30_000);
+
+test("a broken node excuses no refusal in a cluster without hosts", async () => {
+  const plan = drawPlan(1, { only: ["dead-node"] });
+  const { node } = plan.death!;
+  using _ = spyOn(ClusterControl.prototype, "change").mockImplementation(() =>
+    Promise.reject(errorFrom("joining", { kind: "absent-acceptor", subject: `n${node}`, text: "it is down" }))
+  );
+  const { failure } = await runPlan({
+    ...plan,
+    death: { at: 0, node },
+    faults: [],
+    work: { ...plan.work, clients: {} },
+    orders: [{ at: 0, kind: "drain", node: `n${node}`, isDrained: true }],
+  });
+  expect(failure).toMatchObject({ check: "orders", message: expect.stringMatching(/no node accepts/) });
+}, 60_000);
+
+slow.test(
+  "the operator removes a node that has died without a host, if an order waits for that",
+  async () => {
+    const plan = drawPlan(5, { only: ["shards", "dead-node"] });
+    // A repair would take its vote, and so end the refusal.
+    const regions = plan.topology.regions!.map((one) => ({ ...one, replaceAfterMs: 3_600_000 }));
+    const { failure } = await runPlan({
+      ...plan,
+      topology: { ...plan.topology, regions },
+      death: { at: 0, node: 3 },
+      faults: [],
+      work: { ...plan.work, clients: {} },
+      sharding: { ...plan.sharding!, removals: [{ at: 900, node: 2 }] },
+    });
+    expect(failure).toBeNull();
+  },
+  60_000,
+);

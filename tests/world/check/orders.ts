@@ -3,9 +3,10 @@
  * at the latest after healing, and also while a minority stays broken.
  */
 import { CarillonError } from "../../../core/errors.ts";
-import type { Millis } from "../../../core/ids.ts";
+import type { Millis, NodeId } from "../../../core/ids.ts";
 import type { ClusterControl } from "../../../edge/cluster/control.ts";
-import type { ClusterDocument } from "../../../edge/cluster/document/document.ts";
+import type { ClusterDocument, ClusterNode } from "../../../edge/cluster/document/document.ts";
+import { hasDomains } from "../../../edge/cluster/document/domains.ts";
 import { excused } from "../../search/excusing.ts";
 import { demand, Violation } from "../../sim/oracle/violation.ts";
 import type { Incarnation } from "../machine.ts";
@@ -27,6 +28,8 @@ export interface Command {
 type Response = { readonly kind: "accepted" } | {
   readonly kind: "refused" | "failed";
   readonly message: string;
+  /** The broken node that the manual tells the operator to remove first. */
+  readonly lost?: NodeId;
 };
 
 const retryMs: Millis = 100;
@@ -78,6 +81,7 @@ export class Orders {
       const response = await this.#sendOnce(command);
       if (response.kind === "accepted") return true;
       if (response.kind === "refused" && command.subject !== undefined) return false;
+      if (world.isHealed && response.lost !== undefined) await world.members.removeLost(response.lost);
       if (world.isHealed) deadline = Math.min(deadline, loop.queue.now + waitMs);
       if (loop.queue.now < deadline) continue;
       throw new Violation("orders", `no node accepts ${command.what} after healing: ${response.message}`);
@@ -98,8 +102,8 @@ export class Orders {
     return { kind: "failed", message: `n${incarnation.machine.id} has not responded` };
   }
 
-  async #ask({ member }: Incarnation, { what, give, subject }: Command): Promise<Response> {
-    const world = this.#world;
+  async #ask(incarnation: Incarnation, { what, give, subject }: Command): Promise<Response> {
+    const [world, { member }] = [this.#world, incarnation];
     const given = { what, at: world.loop.queue.now, member: member! };
     // Changes are committed in batches, so the document that a refusal rests on may never be adopted.
     let document = world.topology as ClusterDocument;
@@ -116,11 +120,14 @@ export class Orders {
       const { code, message } = error;
       world.say(() => `an operator cannot order ${what}: ${message}`);
       if (isUnheard(factsOf(error)) && excused("unheard-acceptor")) {
-        // The manual tells the operator to start or remove such a node first.
         const node = document.nodes.find(({ name }) => name === factsOf(error).subject);
         const isLost = needsAcceptor(factsOf(error)) && node !== undefined &&
           world.faults.broken.has(node.id);
-        return { kind: isLost ? "refused" : "failed", message };
+        const isFinal = isLost && (
+          lacksHost(document, node) ||
+          subject?.kind === "add-global" && !hasMet(incarnation, node.id)
+        );
+        return isFinal ? { kind: "refused", message, lost: node.id } : { kind: "failed", message };
       }
       if (code === "bad-request") this.judge(what, error, document, subject);
       else world.errors.judge({ who: `an operator (${what})`, calledAt: given.at }, error);
@@ -129,4 +136,12 @@ export class Orders {
       world.operator.unanswered.delete(given);
     }
   }
+}
+
+function lacksHost({ nodes }: ClusterDocument, node: ClusterNode): boolean {
+  return !hasDomains(node) && nodes.some((other) => other.region === node.region && hasDomains(other));
+}
+
+function hasMet({ node }: Incarnation, id: NodeId): boolean {
+  return node?.wholeView().peers.some((peer) => peer.node === id && peer.incarnation !== 0) ?? true;
 }
