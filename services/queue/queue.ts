@@ -18,6 +18,7 @@ import type {
   Taken,
   TakeOptions,
 } from "../api.ts";
+import { endingAt } from "../call/peers/deadline.ts";
 import { isRedirect } from "../call/peers/redirects.ts";
 import { generationOf, type Homed } from "../machines/log/command.ts";
 import {
@@ -331,7 +332,9 @@ export class OneConsumer implements Consumer {
 
   async #release(records: readonly LeasedRecord[], lease: number, options: CallOptions): Promise<void> {
     const dispositions = records.map(({ offset }) => ({ kind: "release" as const, offset, lease }));
-    if (dispositions.length > 0) await orderSettlement(this.#ref, dispositions, options);
+    if (dispositions.length === 0) return;
+    // It is needed most when the caller has stopped waiting.
+    await orderSettlement(this.#ref, dispositions, endingAt({ ...options }, Infinity));
   }
 
   /** Loads the records, up to the size limit of one response. */

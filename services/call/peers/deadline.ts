@@ -27,8 +27,9 @@ export function hasDeadlines({ obeysQuotas, upgraded }: Context): boolean {
 /** When a write that is forwarded now times out, on the monotonic clock. Infinity if it has no deadline. */
 export function endOfWrite(context: Context, options: CallOptions, waitMs: Millis = 0): Millis {
   if (!hasDeadlines(context)) return Infinity;
-  const { timeoutMs = context.limits.timeoutMs } = options;
-  return Math.min(callerEndOf(options), context.mono() + timeoutMs + waitMs * 9 / 8);
+  // An invalid wait is left for the serving node to refuse.
+  const withinMs = (options.timeoutMs ?? context.limits.timeoutMs) + (waitMs > 0 ? waitMs * 9 / 8 : 0);
+  return Math.min(callerEndOf(options), context.mono() + withinMs);
 }
 
 /** `reported`: the serving node's clock, which may be ahead of this node's. */
@@ -50,7 +51,13 @@ export function acceptDeadline(context: Context, options: object, deadline: Stam
     const message = "Cannot serve this request: its deadline passed on the way from another node";
     throw new CarillonError("timeout", message, { retryable: true, facts: { arrivedAt: stamp } });
   }
-  (options as Carrier)[key] = context.mono() + (deadline - stamp) / 1_000 + graceMs;
+  endingAt(options, context.mono() + (deadline - stamp) / 1_000 + graceMs);
+}
+
+/** Sets what `callerEndOf` returns for `options`, and returns them. */
+export function endingAt<T extends object>(options: T, endsAt: Millis): T {
+  if (endsAt !== callerEndOf(options)) (options as Carrier)[key] = endsAt;
+  return options;
 }
 
 /** The serving node's clock, if the error refuses a late request. */

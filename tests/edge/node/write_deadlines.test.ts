@@ -139,3 +139,35 @@ test(
     }
   }),
 );
+
+test("a forwarded settlement has the same deadline", async () => {
+  await using cluster = await started();
+  await cluster.node("n2").log("mails").create();
+  await cluster.node("n2").log("mails").append("first");
+  const consumer = (node: string) => cluster.node(node).log("mails").consumer("sender");
+  const ids = (await consumer("n2").take({ leaseMs: 120_000 })).jobs.map(({ id }) => id);
+  await consumer("n4").info();
+  const arrived = Promise.withResolvers<() => void>();
+  cluster.interceptPeerCalls("n4", (send) =>
+    async function* (node, request, signal, ...rest) {
+      if (!new TextDecoder().decode(request).includes('"settle"')) {
+        return yield* send(node, request, signal, ...rest);
+      }
+      await cluster.sleep(19_000);
+      arrived.resolve(cluster.cut(["n2"], ["n1", "n3"]));
+      yield* send(2, request, new AbortController().signal, ...rest);
+    });
+  await failure(consumer("n4").settle({ done: ids, timeoutMs: 20_000 }));
+  await cluster.sleep(3_000);
+  (await arrived.promise)();
+  await cluster.sleep(6_000);
+  await consumer("n3").settle({ release: ids });
+  expect((await consumer("n3").take()).jobs).toHaveLength(1);
+});
+
+test("a forwarded take reports an invalid waitMs", async () => {
+  await using cluster = await started();
+  await cluster.node("n3").log("mails").create();
+  const take = cluster.node("n4").log("mails").consumer("sender").take({ waitMs: -60_000 });
+  expect((await failure(take)).code).toBe("bad-request");
+});
