@@ -24,6 +24,12 @@ const cluster: readonly Finding[] = [{
   harm: "transient",
   evidence: { kind: "code", file: "edge/cluster/status/pending.ts", quote: 'symptom === "disk-full"' },
 }, {
+  name: "deadline-restarts-after-a-wait",
+  summary:
+    "A call has no single end time. Its timeout begins again after each wait at the receiving node, as for a lookup, a move or a quota, and after the hop of `?node=`. If the client has given up by then, the write can be ordered a timeout later than its deadline, and replace a newer value. Found by reading.",
+  harm: "wrong data",
+  evidence: { kind: "code", file: "services/call/order.ts", quote: "let endsAt = callerEndOf(options);" },
+}, {
   name: "restart-needs-space-to-rewrite",
   summary:
     "A start rewrites the journal's tail before it has looked for the reserve. On a full copy-on-write file system, it fails until an operator frees space. Found by reading.",
