@@ -30,12 +30,6 @@ const cluster: readonly Finding[] = [{
   harm: "wrong data",
   evidence: { kind: "code", file: "services/call/order.ts", quote: "let endsAt = callerEndOf(options);" },
 }, {
-  name: "restart-needs-space-to-rewrite",
-  summary:
-    "A start rewrites the journal's tail before it has looked for the reserve. On a full copy-on-write file system, it fails until an operator frees space. Found by reading.",
-  harm: "lasting",
-  evidence: { kind: "code", file: "edge/storage/journal/recovery.ts", quote: "await rewriteTail(" },
-}, {
   name: "trimmed-copy-blocks-group",
   summary:
     "A replica decides an unvoted command of 0.1.x from its copy in each other group's log, and core/group/legacy/tracker.ts waits for that copy. Those groups trim without waiting for the replica. If no replica of its group has recorded the outcome by then, as after a power loss during the upgrade, the group stays blocked. A fix needs a stored outcome.",

@@ -146,12 +146,13 @@ export class DiskJournal implements Journal {
           each(record);
         },
       });
-      const isTruncated = (await disk.list()).includes(truncatedFile);
+      const remaining = await disk.list();
+      const isTruncated = remaining.includes(truncatedFile);
       this.#pipeline.begin(state.seed, state.behind, state.base, tail);
       if (tail !== null) {
         this.#bytesSinceRebaseBefore = this.#sizeFrom(state.base, tail.segment) + tail.offset;
       }
-      await this.#space.start(names, numbers.length > 1);
+      await this.#space.start(remaining, numbers.length > 1);
       superblock.files = this.#space;
       this.#recovered = true;
       this.#damages += damage.length + (isTruncated ? 1 : 0);

@@ -8,6 +8,7 @@ import type { Crc32 } from "./frame.ts";
 import type { Journal, JournalEvents } from "./journal.ts";
 import { MemoryJournal } from "./memory_journal.ts";
 import { segmentBytesDefault } from "./segments.ts";
+import { usingReserve } from "./space.ts";
 import { openSuperblock } from "./superblock.ts";
 
 export interface JournalOptions
@@ -56,7 +57,10 @@ export async function openJournal(options: JournalOptions): Promise<Journal> {
   const release = await disk.lock();
   try {
     const wanted = { cluster, node, replicated: replicated || options.distrustsEmpty === true };
-    const superblock = await openSuperblock({ disk, crc32, entropy }, wanted, await disk.list());
+    const superblock = await usingReserve(
+      disk,
+      async () => openSuperblock({ disk, crc32, entropy }, wanted, await disk.list()),
+    );
     return new DiskJournal({
       disk,
       clock,

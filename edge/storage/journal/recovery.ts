@@ -7,6 +7,7 @@ import { alignSector, headerBytes, sectorBytes } from "./frame.ts";
 import { decodePayload, type Payload } from "./payload.ts";
 import { type Location, location } from "./locations.ts";
 import { segmentName } from "./segments.ts";
+import { usingReserve } from "./space.ts";
 import { syncAll, writeAll } from "./superblock.ts";
 import { checkTail, type End, isZero, type Repair, type Rest, type Scanning } from "./tail.ts";
 import { type Chain, walk, Window, windowBytes } from "./window.ts";
@@ -63,11 +64,11 @@ export async function recover(recovering: Recovering): Promise<Tail | null> {
   const replayed = await readAll(recovering);
   const { segment, end, chain, marked, torn, repairs } = replayed;
   // The evidence is about to be erased, and the next process must not vote on the shorter log either.
-  if (replayed.isDoubtful) await disk.replace(truncatedFile, new Uint8Array(0));
+  if (replayed.isDoubtful) await usingReserve(disk, () => disk.replace(truncatedFile, new Uint8Array(0)));
   for (const number of numbers) if (number > segment) await disk.remove(segmentName(number));
   if (segment === 0) return null;
   MARK: mark?.("repair: the journal has a torn tail", torn !== null);
-  await rewriteTail(withRepairs(disk, repairs), replayed);
+  await usingReserve(disk, () => rewriteTail(withRepairs(disk, repairs), replayed));
   return { segment, offset: alignSector(end), chain, marked, torn, repairs };
 }
 

@@ -80,7 +80,7 @@ export class Space {
   async start(names: readonly string[], isUsed: boolean): Promise<void> {
     const { disk, reserveBytes, pieceBytes } = this.#options;
     this.#pieces = [];
-    for (const name of names.filter((name) => name === reserveFile || piecePattern.test(name))) {
+    for (const name of names.filter(isReserve)) {
       // The process may have exited while creating the file.
       if (await disk.size(name) < (name === reserveFile ? reserveBytes : pieceBytes)) await disk.remove(name);
       else if (name === reserveFile) this.#reserved = true;
@@ -308,4 +308,22 @@ export class Space {
       throw error;
     }
   }
+}
+
+/** Runs a step of the start, which must be safe to repeat. While it finds the disk full, reserve files are deleted for it. */
+export async function usingReserve<T>(disk: Disk, step: () => Promise<T>): Promise<T> {
+  for (;;) {
+    try {
+      return await step();
+    } catch (error) {
+      // The journal's own part sorts first, and goes last.
+      const file = isDiskFull(error) ? (await disk.list()).filter(isReserve).sort().at(-1) : undefined;
+      if (file === undefined) throw error;
+      await disk.remove(file);
+    }
+  }
+}
+
+function isReserve(name: string): boolean {
+  return name === reserveFile || piecePattern.test(name);
 }

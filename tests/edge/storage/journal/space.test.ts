@@ -194,3 +194,19 @@ test("on a full copy-on-write file system, records and the superblock use the re
   const again = await open(disk.losePower(() => 0), { segmentBytes, clock: new HandClock() });
   expect([again.records, again.journal.clusterId]).toEqual([[accept(1, 1), accept(1, 2)], "one"]);
 });
+
+test("a start on a full copy-on-write file system uses the reserve", async () => {
+  const first = new FaultyDisk();
+  await append((await opened(first, new HandClock())).journal, accept(1, 1));
+  for (const file of ["superblock", "journal-00000001"]) {
+    const disk = first.clone();
+    const [openFile, remove] = [disk.open.bind(disk), disk.remove.bind(disk)];
+    disk.open = (name) => {
+      if (name === file && disk.files.has("reserve")) disk.failWrite = noSpace;
+      return openFile(name);
+    };
+    disk.remove = (name) => remove(name).then(() => void (disk.failWrite = null));
+    const { records } = await open(disk, { segmentBytes, reserveBytes, clock: new HandClock() });
+    expect([records, disk.files.has("reserve")]).toEqual([[accept(1, 1)], false]);
+  }
+});
