@@ -378,7 +378,7 @@ const applications: readonly Finding[] = [{
 }, {
   name: "small-changes-evict-all-history",
   summary:
-    "A tenant that makes very many changes, or overwrites values under 512 bytes, still evicts every tenant's oldest history, because records leave only in order. Without a quota that defines the tenants, large values do too. `doctor` names the prefix.",
+    "A tenant that makes very many changes of any size evicts every tenant's oldest history, because only values leave early, and records in order. Their readers get `compacted`, and `doctor` names the prefix. A fix must rewrite runs without the largest holder's records, renumber the rest, and move the cursors. Reproduced.",
   harm: "lasting",
   evidence: {
     kind: "code",
