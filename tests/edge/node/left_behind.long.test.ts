@@ -29,6 +29,8 @@ function scaled(limits: object): Record<string, number> {
 }
 
 interface Variant {
+  /** From the deletion until the small node deletes its old state, another program takes all space that becomes free. */
+  readonly isSqueezed?: boolean;
   /** How many of the large values are not deleted. */
   readonly keptValues?: number;
   /** The small node is killed this long after it has begun to delete its old state. */
@@ -40,7 +42,7 @@ interface Variant {
 async function fillAndDelete(
   seed: number,
   directory: string,
-  { keptValues = 0, killAfterMs, pausedAt }: Variant,
+  { keptValues = 0, killAfterMs, pausedAt, isSqueezed }: Variant,
 ): Promise<void> {
   const prng = new Prng(seed);
   const oneOf = <T>(choices: readonly T[]): T => choices[Math.floor(prng.unit() * choices.length)]!;
@@ -53,13 +55,13 @@ async function fillAndDelete(
   };
   chooseSpeeds();
   const room = 8 * unit + (prng.unit() < 0.5 ? 0 : Math.floor(prng.unit() * 2 * unit));
-  const discarding = Promise.withResolvers<void>();
   const removed: string[] = [];
+  let small = { room };
   let hasDiscarded = false;
   const onNotice = (notice: string): void => {
     if (!notice.includes("is deleting its old state")) return;
     hasDiscarded = true;
-    discarding.resolve();
+    small.room = room;
   };
   const start = (id: number): Promise<LocalNode> => {
     const name = `n${id}`;
@@ -67,7 +69,7 @@ async function fillAndDelete(
     const options = { self: name, data: join(directory, name), http: false, onNotice } as const;
     return openNode(
       { ...options, checkpoints: scaled(defaultCheckpointLimits) },
-      name === "n3" ? withRoom(recordingRemovals(runtime, removed), room) : runtime,
+      name === "n3" ? (small = withRoom(recordingRemovals(runtime, removed), room)) as Runtime : runtime,
       {
         topology,
         identity: () => testIdentity(runtime.cryptography, topology, id),
@@ -102,9 +104,10 @@ async function fillAndDelete(
   const dataFiles = (): string[] =>
     readdirSync(join(directory, "n3")).filter((file) => file.startsWith("data-"));
   const filesBefore = dataFiles();
+  if (isSqueezed) small.room = 0;
   await again(() => n1!.kv.deleteRange({ prefix: "large/" }));
+  if (isSqueezed) await until("n3 deletes its old state", () => hasDiscarded);
   if (killAfterMs !== undefined) {
-    await discarding.promise;
     await elapse(killAfterMs, "the moment of the crash");
     simulation.kill(machines[2]!);
     n3 = await start(3);
@@ -116,11 +119,7 @@ async function fillAndDelete(
   await until("its journal has shrunk", () => n3.components.node.journalStats().segments <= 3);
   if (keptValues === 0) return;
   const shared = dataFiles().filter((file) => filesBefore.includes(file));
-  expect([hasDiscarded, shared.length, shared.filter((file) => removed.includes(file))]).toEqual([
-    true,
-    1,
-    [],
-  ]);
+  expect([shared.length, shared.filter((file) => removed.includes(file))]).toEqual([1, []]);
 }
 
 function recordingRemovals(runtime: Runtime, removed: string[]): Runtime {
@@ -150,11 +149,11 @@ test.each(sample(20, seeds))(
 );
 
 test("the old state that a node deletes does not include the files that it still needs", () =>
-  run(195, { keptValues: 17 }));
+  run(195, { keptValues: 17, isSqueezed: true }));
 
 test.each([0, 2, 5, 10, 30, 100])(
   "a node recovers if it is killed %d ms after deleting its old state",
-  (killAfterMs) => run(195, { killAfterMs }),
+  (killAfterMs) => run(195, { killAfterMs, isSqueezed: true }),
 );
 
 test.each([1, 2, 3, 4, 5, 6, 7, 8])(

@@ -38,6 +38,7 @@ type Facts = typeof usual;
 async function deleted(first: Partial<Facts>, later: Partial<Facts> = {}): Promise<string[]> {
   const facts = { ...usual, ...first };
   const acts: string[] = [];
+  let held: readonly string[] = [];
   const filesOf = (names: readonly string[]) => ({
     full: names.map((id) => ({ stored: { id } })),
     abandon: () => acts.push("files"),
@@ -72,8 +73,9 @@ async function deleted(first: Partial<Facts>, later: Partial<Facts> = {}): Promi
     },
     data: {
       sizeOf: (id: string) => own.includes(id) ? 100 : 0,
-      hold: () => () => {},
-      sweep: () => Promise.resolve(),
+      hold: (files: readonly string[]) => (held = files, () => held = []),
+      // The sweep would otherwise take a file that both states share.
+      sweep: () => Promise.resolve(acts.push(held.includes(own[0]!) ? "other files" : "needed files")),
     },
     exchange: {
       isDistrusted: () => facts.isDistrusted,
@@ -95,7 +97,7 @@ async function deleted(first: Partial<Facts>, later: Partial<Facts> = {}): Promi
 
 test.each<Partial<Facts>>([{}, { divergent: [3] }, { lastFileBytes: 999 }])(
   "a state is deleted for a smaller checkpoint: %j",
-  async (facts) => expect(await deleted(facts)).toEqual(["state", "files", "checkpoint"]),
+  async (facts) => expect(await deleted(facts)).toEqual(["state", "files", "checkpoint", "other files"]),
 );
 
 test.each<[string, Partial<Facts>]>([
