@@ -18,13 +18,14 @@ import { type Location, offsetOf, unitOf } from "./locations.ts";
 import { quarantineName, quarantineSegments, removeQuarantined } from "./quarantine.ts";
 import { ReadBack } from "./read_back.ts";
 import { RebaseScheduler } from "./rebase_scheduler.ts";
-import { recover, truncatedFile } from "./recovery.ts";
+import { recover } from "./recovery.ts";
 import { Scrub } from "./scrub.ts";
 import { segmentName, segmentNumbers, Segments } from "./segments.ts";
 import { Space } from "./space.ts";
 import type { JournalStats } from "./stats.ts";
 import { type Superblock, superblockFile } from "./superblock.ts";
 import type { SuperblockState } from "./superblock_codec.ts";
+import { truncatedFile } from "./tail.ts";
 import { SegmentCleaner } from "./cleaner.ts";
 
 /** Maximum number of index lookups per read. The size of the result is limited separately. */
@@ -135,7 +136,7 @@ export class DiskJournal implements Journal {
         state,
         numbers: numbers.filter((number) => number >= state.base),
         crc32,
-        replicated,
+        mayTruncate: replicated || names.includes(truncatedFile),
         begin,
         each: (payload, at) => {
           this.#index.note(payload, () => at);

@@ -97,7 +97,7 @@ export async function inspect(disk: Disk, crc32: Crc32): Promise<Inspection> {
       const record = recordOf(payload);
       if (record !== null) groups.note(record);
     };
-    const replayed = await readAll({ disk, state, numbers: main, crc32, replicated: true, each, begin });
+    const replayed = await readAll({ disk, state, numbers: main, crc32, mayTruncate: true, each, begin });
     if (replayed.isDoubtful) {
       const file = segmentName(Math.max(replayed.segment, state.base));
       damage.push(damageAt(file, replayed.end, `record ${replayed.chain.sequence + 1} is unreadable`));

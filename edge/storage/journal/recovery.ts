@@ -9,11 +9,8 @@ import { type Location, location } from "./locations.ts";
 import { segmentName } from "./segments.ts";
 import { usingReserve } from "./space.ts";
 import { syncAll, writeAll } from "./superblock.ts";
-import { checkTail, type End, isZero, type Repair, type Rest, type Scanning } from "./tail.ts";
+import { checkTail, type End, isZero, type Repair, type Rest, type Scanning, truncatedFile } from "./tail.ts";
 import { type Chain, walk, Window, windowBytes } from "./window.ts";
-
-/** An empty file that exists from the truncation of a doubtful tail until the node has rejoined. */
-export const truncatedFile = "truncated";
 
 export interface Tail extends Pick<Replayed, "segment" | "chain" | "marked" | "torn" | "repairs"> {
   /** The position of the next batch in the segment. */

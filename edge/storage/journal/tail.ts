@@ -20,14 +20,17 @@ import type { SuperblockState } from "./superblock_codec.ts";
 import { batchBytes, blockBytes, readTrailer, repairBatch, type Trailer, trailerBytes } from "./trailer.ts";
 import { type Chain, nextFrame, Window } from "./window.ts";
 
+/** An empty file that exists from the truncation of a doubtful tail until the node has rejoined. */
+export const truncatedFile = "truncated";
+
 export interface Scanning {
   readonly disk: Pick<Disk, "root" | "size" | "open">;
   readonly state: SuperblockState;
   /** The segments from `state.base` on, ascending. */
   readonly numbers: readonly number[];
   readonly crc32: Crc32;
-  /** Other nodes hold the same records. */
-  readonly replicated: boolean;
+  /** Other nodes hold the same records, or an operator accepts the loss of a doubtful tail. */
+  readonly mayTruncate: boolean;
 }
 
 /** The end of the last readable record. `segment` is 0 if there is none. */
@@ -69,16 +72,16 @@ export async function checkTail(scanning: Scanning, last: End): Promise<Rest> {
   if (last.segment < state.reached && !numbers.includes(state.reached)) {
     throw startupError(disk, missing(segmentName(state.reached)));
   }
-  const damaged = (was: string): CarillonError =>
+  const damaged = (was: string, advice = ""): CarillonError =>
     startupError(
       disk,
-      damageAt(first, last.end, `record ${sequence + 1} was ${was} and is unreadable`),
+      damageAt(first, last.end, `record ${sequence + 1} was ${was} and is unreadable${advice}`),
       "after",
     );
   let rest: Omit<Rest, "repair" | "isDoubtful"> = { dirtyEnd: 0, isWhole: true, torn: null };
   let repair: Repair | null = null;
   let isDoubtful = false;
-  let hasTrailer = false;
+  let reachesEnd = false;
   for (const number of numbers) {
     if (number < last.segment) continue;
     const name = segmentName(number);
@@ -106,7 +109,7 @@ export async function checkTail(scanning: Scanning, last: End): Promise<Rest> {
         const batch = await findBatch(scanning, unreadable);
         repair ??= batch && await findRepair(scanning, unreadable, batch);
         repair ??= await findMark(scanning, unreadable);
-        hasTrailer ||= batch !== null;
+        reachesEnd ||= batch !== null || alignSector(dirtyEnd) - dirtyEnd < blockBytes;
         // The empty frame before a trailer is no loss.
         const lacksRecords = batch === null || next < batch.start + batch.length;
         isDoubtful ||= isZeroFilled && lacksRecords && await wasWrittenWhole(scanning, unreadable);
@@ -127,8 +130,13 @@ export async function checkTail(scanning: Scanning, last: End): Promise<Rest> {
     }
   }
   if (last.segment < state.reached) throw damaged("durable");
-  // No peer can supply the records. Without the batch's end, though, a disk may just have garbled a write in flight.
-  if (repair === null && isDoubtful && hasTrailer && !scanning.replicated) throw damaged("written whole");
+  // Every batch ends with a sector's last block. A write that has not reached one was never acknowledged.
+  if (repair === null && isDoubtful && reachesEnd && !scanning.mayTruncate) {
+    throw damaged(
+      "written whole",
+      `; no other node has it. Restore a backup, or create the empty file "${disk.root}/${truncatedFile}" to start without the last writes`,
+    );
+  }
   return { ...rest, isDoubtful, repair };
 }
 

@@ -36,7 +36,7 @@ export async function unappliedKinds(
     }
   };
   await readAll({
-    replicated: false,
+    mayTruncate: false,
     disk,
     state,
     crc32,

@@ -122,6 +122,16 @@ test("damage is no torn tail after a batch without a trailer either", async () =
   await expect(reopen(disk)).rejects.toThrow("record 2 was written whole and is unreadable");
 });
 
+test("a node without peers refuses a destroyed last batch, until an operator accepts its loss", async () => {
+  const { disk } = await killedAfter(accept(1, 2));
+  disk.bytes(segment).fill(0x55, 4_096, 8_192);
+  await expect(reopen(disk)).rejects.toThrow('create the empty file "/test/truncated" to start without');
+  await disk.replace("truncated", new Uint8Array(0));
+  const { journal, records } = await reopen(disk);
+  await journal.rejoined();
+  expect([records, disk.files.has("truncated")]).toEqual([[first], false]);
+});
+
 test("a node without peers starts if its disk has garbled a write in flight", async () => {
   const { disk } = await killedAfter(accept(1, 2));
   disk.bytes(segment).fill(0x55, 8_192, 9_192);
