@@ -190,6 +190,7 @@ export class Access {
       policy,
       admission,
       isDraining: this.isDraining,
+      isUpgraded: () => node.carillon.context?.upgraded.isFinished === true,
       samples,
       recordHolders,
       horizons,

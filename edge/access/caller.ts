@@ -29,6 +29,8 @@ export interface Caller {
   readonly scope: string;
   /** Identifies the values of the placeholders besides `{sub}` in idempotency keys, if its issuer has any. */
   readonly tenant?: string | undefined;
+  /** Identifies the issuer of a JWT without a tenant in idempotency keys. */
+  readonly issuer?: string | undefined;
   /** Its token, or else the tenant of its JWT, or else the subject. Absent if there is no credential. */
   readonly holder?: Holder;
 }
@@ -68,6 +70,7 @@ export function callerOf(token: string, credential: Credential, claims: Claims |
     rights: new Rights((claims ?? credential).grants),
     scope,
     tenant,
+    issuer: claims === null || tenant !== undefined ? undefined : scopeOf(name).slice(0, tenantLength),
     holder: claims === null
       ? { id: name, credential: name }
       : { id: `${name}/${tenant ?? scope}`, credential: name, subject: claims.subject },

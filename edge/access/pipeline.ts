@@ -29,6 +29,8 @@ export interface Stages {
   readonly horizons: Horizons;
   readonly admission: Admission;
   readonly isDraining: () => boolean;
+  /** See `Upgraded.isFinished`. */
+  readonly isUpgraded: () => boolean;
   /** Null if the calls are not sampled. */
   readonly samples: KeySamples | null;
   readonly recordHolders?: RecordHolders;
@@ -234,9 +236,8 @@ export class Pipeline {
   #run<T>(args: readonly unknown[], run: Run<T>): T {
     const caller = this.#caller;
     const backend = this.#stages.backendOf(caller);
-    const { tenant } = caller;
     if (caller.scope === "") return run(backend, args);
-    return withScopedKey(caller.scope, tenant, args, (scoped) => {
+    return withScopedKey(caller, this.#stages.isUpgraded, args, (scoped) => {
       if (scoped !== args) this.#stages.recordHolders?.saw(caller);
       return run(backend, scoped);
     });

@@ -23,7 +23,8 @@ export class RecordHolders {
   saw(caller: Caller): void {
     if (caller.claims === null || caller === this.#last) return;
     const { tenant, scope, holder } = this.#last = caller;
-    const number = holderNumber(tenant === undefined ? `~${scope}` : withTenant("", tenant));
+    // A `subjectNumber` lacks the last bit.
+    const number = holderNumber(tenant === undefined ? `~${scope}` : withTenant("", tenant)) & ~1;
     this.#recent.delete(number);
     this.#recent.set(number, holder!);
     if (this.#recent.size > recentMax) this.#recent.delete(this.#recent.keys().next().value!);
@@ -37,6 +38,6 @@ export class RecordHolders {
       if (!this.#ofTokens.has(token)) this.#ofTokens.set(token, holderNumber(`~${scopeOf(name)}`));
       if (this.#ofTokens.get(token) === number) return { id: name, credential: name };
     }
-    return this.#recent.get(number);
+    return this.#recent.get(number & ~1);
   }
 }

@@ -2,16 +2,18 @@
 import { recordsOf, wholeRecords } from "../harness/older_checkpoint.ts";
 import { expect, test } from "bun:test";
 import { start } from "../../core/position.ts";
-import { parseTopology } from "../../core/topology.ts";
+import { metaId, parseTopology } from "../../core/topology.ts";
 import { withMeta } from "../../edge/cluster/document/document.ts";
 import { IdempotencyTable } from "../../services/machines/idempotency/table.ts";
 import { DataFiles } from "../../services/machines/store/data_files.ts";
 import { withTenant } from "../../services/machines/idempotency/tenant.ts";
 import { Assembler } from "../../services/machines/restore.ts";
+import { baseLevel, currentLevel } from "../../services/call/levels/command_levels.ts";
 import fixture from "../data/tenant_keys_1.json";
 import { grants, root } from "../edge/security/credentials/callers.ts";
 import { Cluster } from "../harness/cluster.ts";
 import { failure } from "../harness/failure.ts";
+import { heldAtLevel } from "../harness/held.ts";
 import { claims, newSigner } from "../harness/provider.ts";
 import { until } from "../harness/until.ts";
 
@@ -48,6 +50,33 @@ test("organizations have their own keys, and no retry is applied twice after a r
   await count("zeta", "u/ada/n", "own");
   const entries = await kv.getMany(["t/acme/n", "t/zeta/n", "u/ada/n"]);
   expect(entries.map((entry) => entry?.text())).toEqual(["11", "11", "21"]);
+});
+
+test("keys name their issuer only after the upgrade, and a retry is recognized across it", async () => {
+  const topology = withMeta(parseTopology({ nodes: [{ name: "n1" }] }));
+  const options = () => ({ token: root });
+  await using cluster = await Cluster.start(topology, { ...heldAtLevel(baseLevel), options });
+  const { admin, kv, components } = cluster.node("n1");
+  const terms = { grants: grants("keys u/{sub}/*=write") };
+  await admin.createIssuer("web", { ...claims, keys: [signer.jwk], ...terms });
+  const ada = await cluster.client("n1", await signer.sign({}));
+  const write = async (idempotencyKey: string): Promise<void> => {
+    await ada.kv.increment("u/ada/n", 1, { idempotencyKey });
+    await ada.transact(async (tx) => {
+      tx.put("u/ada/n", `${Number((await tx.get("u/ada/n"))!.text()) + 10}`);
+    }, { idempotencyKey });
+  };
+  const marks = async (): Promise<string> => {
+    const [group] = components.services.context.replicas.kvs.keys().filter((id) => id !== metaId);
+    const { idempotency } = components.services.context.replicas.kv(group!).replica;
+    return (await recordsOf(idempotency.ofHome)).map(({ key }) => key[0]).join("");
+  };
+  await write("before");
+  expect(await marks()).toBe("~~");
+  await admin.finishUpgrade();
+  await until("it has the level", () => cluster.at("n1").commandLevel() === currentLevel);
+  for (const key of ["before", "after", "after"]) await write(key);
+  expect([await marks(), (await kv.get("u/ada/n"))!.text()]).toEqual(["~~\x03\x03", "22"]);
 });
 
 test("a restored table finds a retry that names no tenant, until its record is evicted", async () => {

@@ -16,10 +16,10 @@ export function parseIdempotencyKey(key: unknown): string {
   );
 }
 
-/** Like `parseIdempotencyKey`, behind the service boundary, which may have added a tenant. */
+/** Like `parseIdempotencyKey`, behind the service boundary, which may have added a tenant or an issuer. */
 export function parseScopedKey(key: unknown): string {
   // deno-lint-ignore no-control-regex
-  return typeof key === "string" && /^\x01[\w-]{11}[\x20-\x7e]{1,243}$/.test(key)
+  return typeof key === "string" && /^[\x01\x03][\w-]{11}[\x20-\x7e]{1,243}$/.test(key)
     ? key
     : parseIdempotencyKey(key);
 }

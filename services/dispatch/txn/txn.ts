@@ -24,7 +24,7 @@ import { orderParts } from "../../call/order.ts";
 import type { Partitions } from "../../call/partitions.ts";
 import { within } from "../../call/ready.ts";
 import { headerBytes, txnService } from "../../machines/command.ts";
-import { plainKey } from "../../machines/idempotency/tenant.ts";
+import { hasTenant, plainKey } from "../../machines/idempotency/tenant.ts";
 import { encodeTxn, groupsOf, type Known, type Operation } from "../../machines/txn/command.ts";
 import {
   committed,
@@ -522,7 +522,8 @@ function asked(step: Step): Operation {
 
 /** Two tenants may choose the same key. They cannot draw the same, so a drawn key survives a change of the tenant's claim. */
 function functionIdentity(key: string): Uint8Array {
-  return binaryBytes("\0".repeat(headerBytes) + (key.includes(generatedPrefix) ? plainKey(key) : key));
+  const isOfTenant = hasTenant(key) && !key.includes(generatedPrefix);
+  return binaryBytes("\0".repeat(headerBytes) + (isOfTenant ? key : plainKey(key)));
 }
 
 /** Whether a stored result, which may be that of other steps, has the form that these would have. */

@@ -1,16 +1,21 @@
-/** Counts records by holder, and knows the largest. Each change takes logarithmic time, since an issuer can have any number of holders. */
+/**
+ * Counts records by holder, and knows the largest. Each change takes logarithmic time, since an issuer can have any number of holders.
+ *
+ * An issuer's subjects count as one holder, so that many small ones cannot outlast a neighbour. Among them, the same rule applies again.
+ */
 import { comparePositions, type Position } from "../../../core/position.ts";
 
 export interface Holding {
   readonly holder: number;
   count: number;
-  /** Ascending. Null if the records are counted without them. */
+  /** Ascending. Null if the records are counted without them, or by subject. */
   positions: Position[] | null;
+  subjects: Holdings | null;
   /** Its index in the heap. */
   at: number;
 }
 
-const holderBytes = 120;
+const holderBytes = 128;
 /** An object and its slot in the list. */
 const positionBytes = 64;
 const listBytes = 60;
@@ -20,31 +25,40 @@ export class Holdings {
   readonly #byHolder = new Map<number, Holding>();
   readonly #heap: Holding[] = [];
   #positions = 0;
+  /** Of all issuers. */
+  #subjects = 0;
 
-  /** Of equally large ones, that with the oldest record, if positions are given. */
+  /** The largest holder, or its largest subject. Of equally large ones, that which would lose the oldest record, if positions are given. */
   get largest(): Readonly<Holding> | undefined {
-    return this.#heap[0];
+    return this.#heap[0] && loserOf(this.#heap[0]);
   }
 
   get heldBytes(): number {
     const eachBytes = holderBytes + (this.#positions > 0 ? listBytes : 0);
-    return this.#heap.length * eachBytes + this.#positions * positionBytes;
+    return (this.#heap.length + this.#subjects) * eachBytes + this.#positions * positionBytes;
   }
 
-  countOf(holder: number): number {
-    return this.#byHolder.get(holder)?.count ?? 0;
+  /** Whether no holder has more records, and no other subject of that holder. It must have a record. */
+  isLargest(holder: number, subject: number): boolean {
+    const { count, subjects } = this.#byHolder.get(holder)!;
+    return count === this.#heap[0]!.count && (subject === 0 || subjects!.isLargest(subject, 0));
   }
 
-  add(holder: number, position?: Position): void {
+  /** `subject`: 0 for none. */
+  add(holder: number, subject: number, position?: Position): void {
     let holding = this.#byHolder.get(holder);
     if (holding === undefined) {
-      holding = { holder, count: 0, positions: null, at: this.#heap.length };
+      holding = { holder, count: 0, positions: null, subjects: null, at: this.#heap.length };
       this.#byHolder.set(holder, holding);
       this.#heap.push(holding);
     }
     holding.count++;
-    if (position !== undefined) {
-      this.#positions++;
+    if (position !== undefined) this.#positions++;
+    if (subject !== 0) {
+      const subjects = holding.subjects ??= new Holdings();
+      if (!subjects.#byHolder.has(subject)) this.#subjects++;
+      subjects.add(subject, 0, position);
+    } else if (position !== undefined) {
       const { positions } = holding;
       const at = positions?.findLastIndex((one) => comparePositions(one, position) <= 0) ?? -1;
       if (positions === null) holding.positions = [position];
@@ -53,10 +67,13 @@ export class Holdings {
     this.#sift(holding);
   }
 
-  remove(holder: number, position?: Position): void {
+  remove(holder: number, subject: number, position?: Position): void {
     const holding = this.#byHolder.get(holder)!;
-    if (position !== undefined) {
-      this.#positions--;
+    if (position !== undefined) this.#positions--;
+    if (subject !== 0) {
+      holding.subjects!.remove(subject, 0, position);
+      if (!holding.subjects!.#byHolder.has(subject)) this.#subjects--;
+    } else if (position !== undefined) {
       const at = holding.positions!.findIndex((one) => comparePositions(one, position) === 0);
       if (at === 0) holding.positions!.shift();
       else holding.positions!.splice(at, 1);
@@ -88,7 +105,12 @@ export class Holdings {
   }
 }
 
+function loserOf(holding: Holding): Readonly<Holding> {
+  return holding.subjects?.largest ?? holding;
+}
+
 function precedes(a: Holding, b: Holding): boolean {
-  if (a.count !== b.count || a.positions === null) return a.count > b.count;
-  return comparePositions(a.positions[0]!, b.positions![0]!) < 0;
+  if (a.count !== b.count) return a.count > b.count;
+  const { positions } = loserOf(a);
+  return positions !== null && comparePositions(positions[0]!, loserOf(b).positions![0]!) < 0;
 }

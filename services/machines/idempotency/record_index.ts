@@ -6,11 +6,12 @@ import type { Position } from "../../../core/position.ts";
 import { blake2s } from "../../memory/blake2s.ts";
 import type { Hash } from "../../memory/hash.ts";
 import type { RecordKey } from "./run.ts";
-import { holderNumber, plainKey, tenantNumber } from "./tenant.ts";
+import { holderNumber, plainKey, subjectNumber, tenantNumber } from "./tenant.ts";
 
 export const blockRecords = 256;
 
 // The words of a record. The first three are the digest of its plain key.
+/** The tenant if it is odd, and otherwise the subject. No key has both. */
 const tenantAt = 3;
 const fingerprintAt = 4;
 const majorAt = 6;
@@ -72,7 +73,7 @@ export class RecordIndex {
     const at = offsetOf(id);
     const digest = digestOf(key);
     for (let word = 0; word < tenantAt; word++) block[at + word] = digest[word]!;
-    block[at + tenantAt] = tenantNumber(key);
+    block[at + tenantAt] = tenantNumber(key) || subjectNumber(key);
     block[at + fingerprintAt] = hexWord(fingerprint, 0);
     block[at + fingerprintAt + 1] = hexWord(fingerprint, 8);
     block[at + majorAt] = position.major >>> 0;
@@ -170,7 +171,13 @@ export class RecordIndex {
 
   /** See `tenantNumber`. */
   tenant(id: number): number {
-    return this.#word(id, tenantAt);
+    const word = this.#word(id, tenantAt);
+    return word & 1 ? word : 0;
+  }
+
+  /** See `subjectNumber`. */
+  subject(id: number): number {
+    return this.#word(id, tenantAt) - this.tenant(id);
   }
 
   /** See `holderNumber`. */

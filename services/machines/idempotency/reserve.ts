@@ -17,7 +17,7 @@ import type { Items } from "../snapshot.ts";
 import { type Holding, Holdings } from "./holdings.ts";
 import { Repacker } from "./repacker.ts";
 import type { RecordStore } from "./store.ts";
-import { holderNumber } from "./tenant.ts";
+import { holderNumber, subjectNumber } from "./tenant.ts";
 
 export class Reserve {
   /** The greatest major that it has evicted. */
@@ -35,7 +35,7 @@ export class Reserve {
     this.#countMax = countMax;
     this.#repacker = new Repacker(store, countMax);
     this.#size = Math.max(0, index.size - countMax);
-    for (const id of index.ids) this.#all.add(index.holder(id));
+    for (const id of index.ids) this.#all.add(index.holder(id), index.subject(id));
     for (let rank = 0; rank < this.#size; rank++) this.#reserve(index.at(rank));
   }
 
@@ -54,7 +54,7 @@ export class Reserve {
     while (index.size > 0 && index.major(index.oldest) < majorMin) this.#evict(0);
     if (index.size - this.#size < this.#countMax) return;
     const id = index.at(this.#size);
-    if (this.#all.countOf(index.holder(id)) === this.#all.largest!.count) return this.#evict(this.#size);
+    if (this.#all.isLargest(index.holder(id), index.subject(id))) return this.#evict(this.#size);
     MARK: mark?.("idempotency: a record enters the reserve");
     this.#reserve(id);
     this.#size++;
@@ -63,13 +63,14 @@ export class Reserve {
   added(key: string, position: Position): void {
     const { index } = this.#store;
     const holder = holderNumber(key);
-    this.#all.add(holder);
+    const subject = subjectNumber(key);
+    this.#all.add(holder, subject);
     if (this.#size === 0) return;
     // The record of a parked command can be older than the newest one in the reserve. They then change places.
     const next = index.at(this.#size);
     if (comparePositions(position, index.position(next)) < 0) {
-      this.#reserved.remove(index.holder(next), index.position(next));
-      this.#reserved.add(holder, position);
+      this.#reserved.remove(index.holder(next), index.subject(next), index.position(next));
+      this.#reserved.add(holder, subject, position);
     }
     if (this.#size > Math.ceil(this.#countMax / 4)) {
       MARK: mark?.("idempotency: the reserve is full");
@@ -84,15 +85,16 @@ export class Reserve {
   }
 
   #reserve(id: number): void {
-    this.#reserved.add(this.#store.index.holder(id), this.#store.index.position(id));
+    const { index } = this.#store;
+    this.#reserved.add(index.holder(id), index.subject(id), index.position(id));
   }
 
   #evict(rank: number): void {
     const { index } = this.#store;
     const id = index.at(rank);
-    this.#all.remove(index.holder(id));
+    this.#all.remove(index.holder(id), index.subject(id));
     if (rank < this.#size) {
-      this.#reserved.remove(index.holder(id), index.position(id));
+      this.#reserved.remove(index.holder(id), index.subject(id), index.position(id));
       this.#size--;
     }
     this.evictedUpTo = Math.max(this.evictedUpTo, this.#store.evictAt(rank));

@@ -82,7 +82,7 @@ export class IdempotencyTable {
     this.#reserve ??= new Reserve(this.#store, this.#limits.countMax);
   }
 
-  /** The `holderNumber` with the most records. Null without a reserve, since holders are counted only for that. */
+  /** See `Holdings.largest`. Null without a reserve, since holders are counted only for that. */
   get largest(): { readonly holder: number; readonly count: number } | null {
     return this.#reserve?.largest ?? null;
   }

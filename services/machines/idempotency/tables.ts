@@ -43,7 +43,7 @@ interface CommandBody {
 export interface Turnover {
   /** A lower bound on the age of the newest evicted record. */
   readonly keptMs: Millis;
-  /** The `holderNumber` with the most records, and their number. */
+  /** The `holderNumber` with the most records, or the `subjectNumber` with the most of those, and their number. */
   readonly holder: number;
   readonly held: number;
 }

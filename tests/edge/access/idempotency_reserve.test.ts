@@ -72,6 +72,24 @@ slow.test("a tenant's subjects flood together, and only an administrator sees on
   await paste(cluster, finding!.remedy);
 });
 
+slow.test("an issuer's subjects flood together, and one of them evicts no other's records", async () => {
+  await using cluster = await alone();
+  const signer = await newSigner("one");
+  const terms = { grants: grants("keys u/{sub}/*=write") };
+  await cluster.node("n1").admin.createIssuer("web", { ...claims, keys: [signer.jwk], ...terms });
+  const clientOf = async (sub: string) => cluster.client("n1", await signer.sign({ sub }));
+  const neighbour = await cluster.client("n1", await tokenFor(cluster.node("n1"), "b", ["keys b/*=write"]));
+  const increment = async ({ kv }: Pick<Carillon, "kv">, key: string, idempotencyKey = "once") =>
+    (await kv.increment(key, 1, { idempotencyKey })).replayed;
+  const both = async () => [await increment(neighbour, "b/n"), await increment(neighbour, "b/n", "two")];
+  await both();
+  for (let n = 0; n < 60; n++) expect(await increment(await clientOf(`s${n}`), `u/s${n}/n`)).toBeUndefined();
+  expect(await both()).toEqual([true, true]);
+  await flood(await clientOf("ada"), "u/ada/k");
+  expect([...await both(), await increment(await clientOf("s59"), "u/s59/n")]).toEqual([true, true, true]);
+  expect((await doctor(cluster))[0]!.text).toContain('the subject "ada" of the issuer web');
+});
+
 slow.test(
   "reserved records are joined on disk, outlast a restart, and follow a move",
   reaching(["idempotency: sparse runs are joined"], async () => {

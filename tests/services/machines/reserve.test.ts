@@ -3,17 +3,25 @@ import { expect, test } from "bun:test";
 import { type Position, start } from "../../../core/position.ts";
 import { CheckpointItems, CheckpointLoader } from "../../../services/machines/checkpoint.ts";
 import { IdempotencyTables } from "../../../services/machines/idempotency/tables.ts";
-import { holderNumber, withTenant } from "../../../services/machines/idempotency/tenant.ts";
+import { holderNumber, withIssuer, withTenant } from "../../../services/machines/idempotency/tenant.ts";
 import { Assembler } from "../../../services/machines/restore.ts";
 import { Chunker } from "../../../services/machines/snapshot.ts";
 import { DataFiles } from "../../../services/machines/store/data_files.ts";
 import written from "../../data/reserve_6.json";
+import ofIssuer from "../../data/reserve_7.json";
 import { reaching } from "../../harness/marks.ts";
 import { slow } from "../../harness/slow.ts";
 
 const fingerprint = "0".repeat(16);
 const at = (major: number): Position => ({ major, group: 1, minor: 0 });
-const keyOf = (holder: string, major: number): string => `~${holder.padEnd(16, "_")} ${major}`;
+/** Capital letters are the subjects of one issuer. */
+const isSubject = (holder: string): boolean => holder < "a";
+
+function keyOf(holder: string, major: number): string {
+  const key = `~${holder.padEnd(16, "_")} ${major}`;
+  return isSubject(holder) ? withIssuer(key, "i".repeat(11)) : key;
+}
+
 const level6 = { since: Number.MAX_SAFE_INTEGER, isFirst: true };
 
 class Group {
@@ -65,6 +73,8 @@ test.each([
   ["a holder that was alone keeps its newest", "bbbbbbbbaaaaaaaaa", "b7 b8 a10 a11 a12 a13 a14 a15 a16 a17"],
   ["the reserve's largest holder loses first", "cbbaaaaaaaaa", "c1 b3 a5 a6 a7 a8 a9 a10 a11 a12"],
   ["of equal holders, the oldest loses", "dcbaaaaaaaaa", "c2 b3 a5 a6 a7 a8 a9 a10 a11 a12"],
+  ["an issuer's subjects lose together", "bbABCDEFGHIJ", "b1 b2 C5 D6 E7 F8 G9 H10 I11 J12"],
+  ["of those, the largest loses first", "BAAAAAAAAAAA", "B1 A5 A6 A7 A8 A9 A10 A11 A12"],
 ])("%s", async (_, holders, kept) => {
   expect((await new Group(8).write(holders).outcomes()).join(" ")).toBe(kept);
 });
@@ -106,6 +116,13 @@ test("a checkpoint with a reserve keeps its bytes and its meaning", async () => 
   expect(await restored.write("a", {}).outcomes()).toEqual(["a2", "a3", "a4", "a5"]);
 });
 
+test("a checkpoint with an issuer's keys keeps its bytes and its meaning", async () => {
+  const bytes = new Group(4).write("BAAAAA").checkpoint();
+  expect(Buffer.from(bytes).toString("hex")).toBe(ofIssuer.checkpoint);
+  const restored = new Group(4).load(Buffer.from(ofIssuer.checkpoint, "hex"), 6).write("A");
+  expect(await restored.outcomes()).toEqual(["B1", "A4", "A5", "A6", "A7"]);
+});
+
 slow.test("scattered records do not keep their runs, and a move that is reading them misses none", async () => {
   const group = new Group(2_000);
   const flood = async (runs: number): Promise<void> => {
@@ -136,14 +153,19 @@ slow.test(
       const [countMax, ageMax] = [1 + below(60), seed % 3 === 0 ? 1_500 : Infinity];
       const [group, restored] = [new Group(countMax, ageMax), new Group(countMax, ageMax)];
       let model: { holder: string; major: number }[] = [];
-      const largestIn = (records: typeof model): number => {
-        const counts = Map.groupBy(records, ({ holder }) => holder);
-        const most = Math.max(...Array.from(counts.values(), ({ length }) => length));
-        return records.findIndex(({ holder }) => counts.get(holder)!.length === most);
+      const largest = (records: typeof model, by: (holder: string) => string): (typeof model)[] => {
+        const all = [...Map.groupBy(records, ({ holder }) => by(holder)).values()];
+        return all.filter(({ length }) => all.every((other) => other.length <= length));
       };
+      const largestIn = (records: typeof model): number => {
+        const losers = largest(records, (holder) => isSubject(holder) ? "issuer" : holder)
+          .flatMap((held) => largest(held, (holder) => holder).map(([oldest]) => oldest));
+        return records.findIndex((one) => losers.includes(one));
+      };
+      const [rare, busy] = seed % 2 === 0 ? ["cdefgh", "ab"] : ["cdeFGH", "aB"];
       let evicted = -1;
       for (let step = 1; step <= 2_500; step++) {
-        const holder = below(40) === 0 ? "cdefgh"[below(6)]! : "ab"[Math.floor(step / 900) % 2]!;
+        const holder = below(40) === 0 ? rare[below(6)]! : busy[Math.floor(step / 900) % 2]!;
         // Some commands were parked.
         const late = 2 * (step - below(150)) - 1;
         const major = below(30) === 0 && late > 0 && !model.some((one) => one.major === late)
