@@ -7,7 +7,7 @@
  *   kinds:   1: idempotency table, 2: machine, 3: data files, 4: adopted idempotency records, if there are any,
  *            5: the history of the machine before it, 6: gaps and borrowed positions, 7: retained messages,
  *            9: etcd's revision, 8: a group's applied resends, if there are any, 10: evicted idempotency records,
- *            12: the mark of a reserve of idempotency records
+ *            12: the mark of a reserve of idempotency records; with the number 1, of the adopted ones
  *
  * The sections and their order depend on the replica's groups and machines, so a replica rejects the checkpoint of a
  * different one. Version 4 (0.2.0 and 0.3.0) has whole sections instead of metadata items.

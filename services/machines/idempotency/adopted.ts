@@ -21,13 +21,14 @@ import { adoptedTag } from "../store/metadata.ts";
 import type { Gap } from "./horizon.ts";
 import { OlderAdoptedRecords } from "./legacy/older_adopted.ts";
 import { type KeyedRecord, readKeyedRecord } from "./record.ts";
+import { Reserve } from "./reserve.ts";
 import { type DataFilter, encodeScope, isWithin, namesOf } from "./scope.ts";
 import { type CapturedKeys, type Known, RecordStore } from "./store.ts";
 import { storeItems, StoreLoader } from "./store_snapshot.ts";
 import { ageMicrosMax } from "./table.ts";
 import { plainKey } from "./tenant.ts";
 
-/** This byte precedes the records of a `remember` command, from 0.4.0 on. No record begins with it. */
+/** This byte precedes the records of a `remember` command, from 0.4.0 on. No record begins with it. From level 7 on, a second one opens the reserve. */
 export const storedMark = 0;
 
 /** No request has this idempotency key. */
@@ -68,12 +69,13 @@ export class AdoptedRecords implements State {
   readonly #countMax: number;
   #files: DataFiles;
   #store: RecordStore;
+  #reserve: Reserve | null = null;
   /** Not replicated. In ascending order. */
   #gaps: Gap[] = [];
   /** Not replicated. The major at which records have last arrived. */
   #arrivedAt = -1;
 
-  /** Keeps the newest records, twice `countMax` of them. */
+  /** Keeps the newest records, twice `countMax` of them. Older ones may be in the reserve. */
   constructor(countMax: number, files: DataFiles = new DataFiles()) {
     this.older = new OlderAdoptedRecords(countMax);
     this.#countMax = 2 * countMax;
@@ -86,17 +88,37 @@ export class AdoptedRecords implements State {
   }
 
   get heldBytes(): number {
-    return this.older.heldBytes + this.#store.heldBytes;
+    return this.older.heldBytes + this.#store.heldBytes + (this.#reserve?.heldBytes ?? 0);
+  }
+
+  /** Replicated. */
+  get hasReserve(): boolean {
+    return this.#reserve !== null;
+  }
+
+  /** Call it again when records have been dropped. */
+  openReserve(): void {
+    if (this.#reserve === null) this.#store.index.sortTies();
+    this.#reserve?.close();
+    this.#reserve = new Reserve(this.#store, this.#countMax);
+    this.#countEvictions(-1);
+    this.#arrivedAt = Math.max(this.#arrivedAt, this.horizon);
   }
 
   /** The records of this request, if it was applied before its keys moved here. */
   find(keyed: Keyed, position: Position): readonly Known[] {
     if (this.isBlank) return none;
-    this.#evict(position.major - ageMicrosMax, position);
-    if (this.older.size === 0 && this.#store.index.find(keyed.key).length === 0) return none;
+    const { index } = this.#store;
+    const majorMin = position.major - ageMicrosMax;
+    if (this.#reserve === null) this.#evicted(this.#store.evict(this.#countMax, majorMin), position);
+    else if (index.size > 0 && index.major(index.oldest) < majorMin) {
+      // As in `IdempotencyTable.find`, a replica that looks ahead must not change what enters its reserve.
+      this.#evicted(index.major(index.at(index.countBefore({ ...start, major: majorMin }) - 1)), position);
+    }
+    if (this.older.size === 0 && index.find(keyed.key).length === 0) return none;
     return [
       ...this.older.find(keyed, position).map((record) => ({ ...record, outcome: () => record.outcome })),
-      ...this.#idsOf(keyed).map((id) => this.#store.known(id)),
+      ...this.#idsOf(keyed).filter((id) => index.major(id) >= majorMin).map((id) => this.#store.known(id)),
     ];
   }
 
@@ -104,10 +126,11 @@ export class AdoptedRecords implements State {
   get horizon(): number {
     const { index } = this.#store;
     const arrival = index.find(arrivalKey).at(-1);
-    const isFull = index.size >= this.#countMax;
+    // A reserve makes room first, so the last added record may be older than an evicted one.
+    const rank = index.size - this.#countMax + Number(this.hasReserve);
     return Math.max(
       arrival === undefined ? -1 : index.major(arrival),
-      isFull ? index.major(index.oldest) : -1,
+      rank >= 0 ? index.major(index.at(rank)) : -1,
     );
   }
 
@@ -149,8 +172,8 @@ export class AdoptedRecords implements State {
 
   /** Takes the records of a `remember` command. `keys`: the moving keys, unless logs move. */
   take(position: Position, reader: Reader, keys?: DataFilter): void {
-    const isStored = reader.left > 0 && reader.bytes[reader.at] === storedMark;
-    if (isStored) reader.skip(1);
+    const isStored = skipsMark(reader);
+    if (skipsMark(reader) && !this.hasReserve) this.openReserve();
     const records: KeyedRecord[] = [];
     for (let record; (record = readKeyedRecord(reader)) !== null;) records.push(record);
     if (!isStored) return records.forEach((record) => this.older.keep(record));
@@ -178,17 +201,28 @@ export class AdoptedRecords implements State {
   }
 
   #add(records: readonly KeyedRecord[], label: string, now: Position): void {
-    let { major } = this.#store.runs.at(-1)?.id ?? start;
+    let major = this.#store.runs.reduce((last, { id }) => Math.max(last, id.major), start.major);
     for (const record of records) {
       if (this.has(record)) continue;
       const key = { ...record, checksum: checksumOf(record) };
+      this.#reserve?.makeRoom(0);
       this.#files.announce(this.#store.add(key, record, { ...start, major: ++major }, label));
-      this.#evict(0, now);
+      if (this.#reserve === null) this.#evicted(this.#store.evict(this.#countMax, 0), now);
+      else this.#reserve.added(record.key, record.position);
     }
+    this.expire(now);
   }
 
-  #evict(majorMin: number, now: Position): void {
-    const major = this.#store.evict(this.#countMax, majorMin);
+  /** With a reserve, evicts the expired records, and counts all that it has evicted. All replicas must call it at the same commands. */
+  expire(now: Position): void {
+    const reserve = this.#reserve;
+    if (reserve === null) return;
+    reserve.expire(now.major - ageMicrosMax);
+    this.#evicted(reserve.evictedUpTo, now);
+    reserve.evictedUpTo = -1;
+  }
+
+  #evicted(major: number, now: Position): void {
     if (major < 0) return;
     this.#addGap(0);
     if (this.resendsEvictedUpTo !== null) this.#countEvictions(Math.min(major, now.major));
@@ -209,11 +243,17 @@ export class AdoptedRecords implements State {
   /** Drops the records that came with data which the group has deleted because another owns it. */
   forget(data: DataFilter): void {
     this.older.forget(data);
-    this.#store.drop(this.#store.runs.filter(({ label }) => label !== "" && isWithin(label, data)));
+    const runs = this.#store.runs.filter(({ label }) => label !== "" && isWithin(label, data));
+    this.#store.drop(runs);
+    if (this.hasReserve && runs.length > 0) this.openReserve();
   }
 
   captureKeys(): CapturedKeys {
-    const [older, stored] = [[...this.older], this.#store.captureKeys("arrival")];
+    // Replicas repack the runs of a reserve at different times.
+    const [older, stored] = [
+      [...this.older],
+      this.#store.captureKeys(this.hasReserve ? "position" : "arrival"),
+    ];
     return async function* (view) {
       yield* batches(older);
       yield* stored(view);
@@ -229,7 +269,8 @@ export class AdoptedRecords implements State {
     const [older, store] = [this.older.restore(), storeIn(files)];
     const stored = new StoreLoader(store, () => {
       older.finish();
-      [this.#files, this.#store] = [files, store];
+      this.#reserve?.close();
+      [this.#files, this.#store, this.#reserve] = [files, store, null];
       this.resendsEvictedUpTo = null;
       this.#arrivedAt = this.horizon;
       this.#gaps = [{ major: this.#arrivedAt, olderMs: 0 }];
@@ -250,7 +291,8 @@ export class AdoptedRecords implements State {
   clear(_position: Position, files: DataFiles): void {
     this.older.clear();
     this.resendsEvictedUpTo = null;
-    [this.#files, this.#store] = [files, storeIn(files)];
+    this.#reserve?.close();
+    [this.#files, this.#store, this.#reserve] = [files, storeIn(files), null];
   }
 
   metadataMoved(_tag: number, head: Reader, from: number, to: number): boolean {
@@ -262,6 +304,12 @@ export class AdoptedRecords implements State {
     this.older.addTo(hash);
     this.#store.index.addTo(hash);
   }
+}
+
+function skipsMark(reader: Reader): boolean {
+  const isMarked = reader.left > 0 && reader.bytes[reader.at] === storedMark;
+  if (isMarked) reader.skip(1);
+  return isMarked;
 }
 
 function storeIn(files: DataFiles): RecordStore {

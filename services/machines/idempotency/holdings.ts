@@ -60,9 +60,8 @@ export class Holdings {
       subjects.add(subject, 0, position);
     } else if (position !== undefined) {
       const { positions } = holding;
-      const at = positions?.findLastIndex((one) => comparePositions(one, position) <= 0) ?? -1;
       if (positions === null) holding.positions = [position];
-      else positions.splice(at + 1, 0, position);
+      else positions.splice(countBefore(positions, position), 0, position);
     }
     this.#sift(holding);
   }
@@ -74,7 +73,7 @@ export class Holdings {
       holding.subjects!.remove(subject, 0, position);
       if (!holding.subjects!.#byHolder.has(subject)) this.#subjects--;
     } else if (position !== undefined) {
-      const at = holding.positions!.findIndex((one) => comparePositions(one, position) === 0);
+      const at = countBefore(holding.positions!, position);
       if (at === 0) holding.positions!.shift();
       else holding.positions!.splice(at, 1);
     }
@@ -103,6 +102,16 @@ export class Holdings {
     this.#heap[a.at = b.at] = a;
     this.#heap[b.at = at] = b;
   }
+}
+
+function countBefore(positions: readonly Position[], position: Position): number {
+  let [low, high] = [0, positions.length];
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (comparePositions(positions[middle]!, position) < 0) low = middle + 1;
+    else high = middle;
+  }
+  return low;
 }
 
 function loserOf(holding: Holding): Readonly<Holding> {

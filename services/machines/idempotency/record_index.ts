@@ -32,10 +32,13 @@ export class RecordIndex {
   readonly #blocks: (Int32Array | null)[] = [];
   #blockBytes = 0;
   #buckets = new Int32Array(fewRecords).fill(none);
-  /** The ids by position, from `#oldest` to `#end`. Equal positions are in the order of arrival. */
+  /** The ids by position, from `#oldest` to `#end`. Equal positions are in the order of arrival, until `sortTies`. */
   #order = new Int32Array(fewRecords);
   #oldest = 0;
   #end = 0;
+  #sortsTies = false;
+  /** The rank that the last added record got. */
+  addedAt = 0;
 
   get size(): number {
     return this.#end - this.#oldest;
@@ -94,6 +97,13 @@ export class RecordIndex {
     this.#order[at] = id;
     this.#end++;
     this.#link(id);
+    this.addedAt = (this.#sortsTies ? this.#sortTie(at) : at) - this.#oldest;
+  }
+
+  /** From now on, the order depends only on the records. Repacked runs do not show in which order theirs have arrived. */
+  sortTies(): void {
+    this.#sortsTies = true;
+    for (let at = this.#oldest; at < this.#end; at++) this.#sortTie(at);
   }
 
   /** The record that has `rank` records before it. */
@@ -214,6 +224,22 @@ export class RecordIndex {
 
   #isBefore(id: number, major: number, rest: number): boolean {
     return (this.major(id) - major || this.#word(id, restAt) - rest) < 0;
+  }
+
+  /** Moves a record before the greater ones at its position, and returns its new place. */
+  #sortTie(at: number): number {
+    const [order, id] = [this.#order, this.#order[at]!];
+    for (; at > this.#oldest && this.#compare(id, order[at - 1]!) < 0; at--) order[at] = order[at - 1]!;
+    order[at] = id;
+    return at;
+  }
+
+  #compare(a: number, b: number): number {
+    let order = this.major(a) - this.major(b) || this.#word(a, restAt) - this.#word(b, restAt);
+    for (let word = 0; order === 0 && word < nextAt; word++) {
+      order = this.#word(a, word) - this.#word(b, word);
+    }
+    return order;
   }
 
   #search(major: number, rest: number): number {

@@ -48,7 +48,9 @@ export class Repacker {
       !isOpen && live < denseRecords &&
       comparePositions(index.position(block * blockRecords + count - 1), end) < 0
     );
-    if (sparse.length >= runsMin) void this.#read(sparse.sort((a, b) => a.live - b.live).slice(0, runsMax));
+    // Runs with different labels stay small, so those with evicted records come first.
+    sparse.sort((a, b) => a.live / a.count - b.live / b.count || a.live - b.live);
+    if (sparse.length >= runsMin) void this.#read(sparse.slice(0, runsMax));
   }
 
   close(): void {

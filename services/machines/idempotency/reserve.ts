@@ -9,7 +9,7 @@
  * a checkpoint only marks that the table has a reserve.
  */
 import { mark } from "../../../core/mark.ts";
-import { comparePositions, type Position } from "../../../core/position.ts";
+import type { Position } from "../../../core/position.ts";
 import type { Writer } from "../../memory/bytes.ts";
 import type { State } from "../machine.ts";
 import { corrupt, type Loader } from "../restore.ts";
@@ -48,10 +48,16 @@ export class Reserve {
     return this.#all.largest;
   }
 
-  /** Call it before a record is added. Records before `majorMin` have expired. */
-  makeRoom(majorMin: number): void {
+  /** Evicts the records before `majorMin`. */
+  expire(majorMin: number): void {
     const { index } = this.#store;
     while (index.size > 0 && index.major(index.oldest) < majorMin) this.#evict(0);
+  }
+
+  /** Call it before a record is added. */
+  makeRoom(majorMin: number): void {
+    const { index } = this.#store;
+    this.expire(majorMin);
     if (index.size - this.#size < this.#countMax) return;
     const id = index.at(this.#size);
     if (this.#all.isLargest(index.holder(id), index.subject(id))) return this.#evict(this.#size);
@@ -66,9 +72,9 @@ export class Reserve {
     const subject = subjectNumber(key);
     this.#all.add(holder, subject);
     if (this.#size === 0) return;
-    // The record of a parked command can be older than the newest one in the reserve. They then change places.
-    const next = index.at(this.#size);
-    if (comparePositions(position, index.position(next)) < 0) {
+    // A moved record, or that of a parked command, can be older than the newest one in the reserve. They then change places.
+    if (index.addedAt < this.#size) {
+      const next = index.at(this.#size);
       this.#reserved.remove(index.holder(next), index.subject(next), index.position(next));
       this.#reserved.add(holder, subject, position);
     }

@@ -66,7 +66,7 @@ export class Content {
 }
 
 export class Run {
-  /** Unique in its table, and the same at every replica. */
+  /** Unique in its table. */
   readonly id: Position;
   /** For adopted records, a scope that covers them all; empty if none is known. */
   readonly label: string;

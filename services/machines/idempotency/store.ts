@@ -169,16 +169,19 @@ export class RecordStore {
     const left = copies.filter(({ run, id }) => run.live > 0 && this.index.has(id))
       .sort((a, b) => comparePositions(a.key.position, b.key.position));
     const open = this.#open;
-    // A new run may get the name of an old one.
+    // The new runs get the names of old ones.
     const old = new Set(left.map(({ run }) => run));
     for (const run of old) this.#runs.delete(formatPosition(run.id));
-    for (let at = 0; at < left.length; at += runRecordsMax) {
-      const run = this.addRun(new Run(left[at]!.key.position, ""), runRecordsMax);
-      for (const { id, key, body } of left.slice(at, at + runRecordsMax)) {
-        this.#append(run, key, body);
-        this.index.replace(id, run.block * blockRecords + run.count - 1);
+    const names = Array.from(old, ({ id }) => id);
+    for (const [label, copies] of Map.groupBy(left, ({ run }) => run.label)) {
+      for (let at = 0; at < copies.length; at += runRecordsMax) {
+        const run = this.addRun(new Run(names.shift()!, label), runRecordsMax);
+        for (const { id, key, body } of copies.slice(at, at + runRecordsMax)) {
+          this.#append(run, key, body);
+          this.index.replace(id, run.block * blockRecords + run.count - 1);
+        }
+        this.#close(run);
       }
-      this.#close(run);
     }
     for (const run of old) this.#release(run);
     this.#open = open;

@@ -132,6 +132,9 @@ export class IdempotencyTables {
       ...Array.from(this.#resent, ([number, state]) => ({ kind: resentKind, number, state })),
       { kind: evictionsKind, number: 0, state: new EvictionsSection(this) },
       { kind: reserveKind, number: 0, state: new ReserveSection(this.ofHome) },
+      ...this.#adopted === undefined
+        ? []
+        : [{ kind: reserveKind, number: 1, state: new ReserveSection(this.#adopted) }],
     ];
   }
 
@@ -168,6 +171,7 @@ export class IdempotencyTables {
     const opensReserve = !table.hasReserve && since !== undefined && holderNumber(key) !== 0;
     if (opensReserve && this.mayReserve && table === this.ofHome) table.openReserve();
     table.keep(key, record);
+    this.#adopted?.expire(position);
     // All replicas of a spanning group must keep the same, also those without a part of the command.
     if (since !== undefined && !isFirst && (outcome !== "" || table !== this.ofHome)) {
       const resent = this.#resent.get(this.#groupOf(position));

@@ -36,7 +36,9 @@ const rememberCall = peerCall(
     );
     if (missing.length === 0) return null;
     const size = missing.reduce((sum, record) => sum + keyedRecordBytes(record), step.bytes.byteLength);
-    const writer = new Writer(size + 1).bytes(step.bytes).u8(storedMark);
+    const opensReserve = context.upgraded.isFinished;
+    const writer = new Writer(size + 1 + Number(opensReserve)).bytes(step.bytes).u8(storedMark);
+    if (opensReserve) writer.u8(storedMark);
     for (const record of missing) writeKeyedRecord(writer, record);
     return (await order(context, { ...step, bytes: writer.out, what: () => step.what, options })).result.kind;
   },

@@ -3,7 +3,9 @@ import { expect } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
 import type { Carillon } from "../../../services/api.ts";
+import { baseLevel } from "../../../services/call/levels/command_levels.ts";
 import { Cluster } from "../../harness/cluster.ts";
+import { atLevel, levels } from "../../harness/held.ts";
 import { reaching } from "../../harness/marks.ts";
 import { claims, newSigner } from "../../harness/provider.ts";
 import { slow } from "../../harness/slow.ts";
@@ -89,6 +91,22 @@ slow.test("an issuer's subjects flood together, and one of them evicts no other'
   expect([...await both(), await increment(await clientOf("s59"), "u/s59/n")]).toEqual([true, true, true]);
   expect((await doctor(cluster))[0]!.text).toContain('the subject "ada" of the issuer web');
 });
+
+slow.test.each(levels)(
+  "only from level 7 on do moved records outlast a larger holder's: %d",
+  async (level) => {
+    await using cluster = await twoSites({ ...atLevel(level), serviceLimits }, undefined, level);
+    const increment = () =>
+      cluster.node(fra).kv.increment("b/n", 1, { idempotencyKey: `~${"b".repeat(16)} 1` });
+    await increment();
+    expect((await move(cluster, "iad", "b/")).code).toBe(0);
+    for (const prefix of ["c/", "d/", "e/"]) {
+      await flood(cluster.node(fra), `${prefix}k`, 40);
+      expect((await move(cluster, "iad", prefix)).code).toBe(0);
+    }
+    expect((await increment()).replayed).toBe(level === baseLevel ? undefined : true);
+  },
+);
 
 slow.test(
   "reserved records are joined on disk, outlast a restart, and follow a move",
