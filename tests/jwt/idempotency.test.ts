@@ -79,6 +79,24 @@ test("keys name their issuer only after the upgrade, and a retry is recognized a
   expect([await marks(), (await kv.get("u/ada/n"))!.text()]).toEqual(["~~\x03\x03", "22"]);
 });
 
+test("an erase that is retried across the end of the upgrade deletes nothing new", async () => {
+  const topology = withMeta(parseTopology({ nodes: [{ name: "n1" }] }));
+  const options = () => ({ token: root });
+  await using cluster = await Cluster.start(topology, { ...heldAtLevel(baseLevel), options });
+  const { admin, kv } = cluster.node("n1");
+  const terms = { grants: grants("keys u/{sub}/*=write,erase") };
+  await admin.createIssuer("web", { ...claims, keys: [signer.jwk], ...terms });
+  const ada = await cluster.client("n1", await signer.sign({}));
+  await kv.put("u/ada/old", "");
+  const first = await ada.erase("u/ada/", { idempotencyKey: "once" });
+  await kv.put("u/ada/new", "");
+  await admin.finishUpgrade();
+  await until("it has the level", () => cluster.at("n1").commandLevel() === currentLevel);
+  const again = await ada.erase("u/ada/", { idempotencyKey: "once" });
+  expect(await kv.get("u/ada/new")).not.toBeNull();
+  expect(again).toEqual(first);
+});
+
 test("a restored table finds a retry that names no tenant, until its record is evicted", async () => {
   const [table, restored] = [0, 1].map(() => new IdempotencyTable({ countMax: 2, ageMax: 10 }));
   const at = (major: number) => ({ ...start, major });

@@ -5,6 +5,7 @@
  * configuration files.
  */
 import type { CallOptions, Entry, Erased, Kv, Version } from "../../../services/api.ts";
+import { hasTenant, plainKey } from "../../../services/machines/idempotency/tenant.ts";
 import { Hash } from "../../../services/memory/hash.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import { type Impact, withPartners } from "./impact.ts";
@@ -74,8 +75,9 @@ function decode(entry: Entry): StoredJob {
   throw errorFrom("config", { action: "read the state of an erase", text });
 }
 
-export function callIdOf(idempotencyKey: string): string {
-  return new Hash().text(idempotencyKey).digest();
+/** It omits the issuer, which a retry may name although the first attempt did not. */
+export function callIdOf(key: string): string {
+  return new Hash().text(hasTenant(key) ? key : plainKey(key)).digest();
 }
 
 /** A new call replaces the job of its prefix. If that is unfinished, its callers get the new one's result. */
