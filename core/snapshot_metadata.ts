@@ -1,6 +1,7 @@
 /**
  * Summary of the trimmed part of a group's log: enough to resume after it and to detect duplicate
- * batches. It depends only on the decided log up to its instance, so it is identical on every node.
+ * batches. It depends only on the decided log up to its instance, so it is identical on every node, except that earlier
+ * releases record no copies of unvoted commands (see group/legacy/copies.ts).
  */
 import type { BegunEpoch } from "./epoch.ts";
 import type { Ballot, Instance, Origin, Stamp } from "./ids.ts";

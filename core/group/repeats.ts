@@ -7,6 +7,7 @@ import type { Entry } from "../entry.ts";
 import type { Repetition, SeenBatches } from "../snapshot_metadata.ts";
 import { type Instance, type Origin, originNode } from "../ids.ts";
 import { missed } from "../multi_group.ts";
+import { Copies, isRowOfCopies } from "./legacy/copies.ts";
 
 /** Number of most recently seen proposer incarnations whose repeats have no effect. All releases must agree on it. */
 const originsMax = 1_024;
@@ -66,6 +67,8 @@ class Seen {
 }
 
 export class RepeatedBatches {
+  /** Stored in the same way as evicted incarnations. */
+  copies: Copies = new Copies();
   /** By origin, most recently seen last. */
   #seen = new Map<Origin, Seen>();
   #newest: Origin = 0;
@@ -144,7 +147,8 @@ export class RepeatedBatches {
         const { upTo, ahead } = fresh.has(origin) ? seen.without(fresh.get(origin)!) : seen;
         return { origin, upTo, ahead: [...ahead].sort((a, b) => a - b) };
       }).filter(({ upTo, ahead }) => upTo > 0 || ahead.length > 0);
-    const [rows, evicted] = [rowsOf(this.#seen), rowsOf(this.#evicted)];
+    const rows = rowsOf(this.#seen);
+    const evicted = [...this.copies.rowsBefore(entries[0]?.instance ?? Infinity), ...rowsOf(this.#evicted)];
     if (evicted.length === 0) return rows;
     const first = rows[0] ??= { origin: this.#newest, upTo: 0, ahead: [] };
     // In the stored format, the last of several rows with one origin counts. So evicted incarnations precede the first row under its
@@ -158,8 +162,11 @@ export class RepeatedBatches {
   }
 
   restore(seen: readonly SeenBatches[], repeated: readonly Repetition[]): void {
-    const hidden = seen.filter(({ origin }, index) => origin === seen[index + 1]?.origin);
-    this.#evicted = new Map(hidden.map(({ upTo, ahead }) => [ahead[0]!, new Seen(upTo, ahead.slice(1))]));
+    const hidden = seen.filter(({ origin }, index) => origin === seen[index + 1]?.origin)
+      .map(({ upTo, ahead }) => ({ origin: ahead[0]!, upTo, ahead: ahead.slice(1) }));
+    const evicted = hidden.filter((row) => !isRowOfCopies(row));
+    this.copies = new Copies(hidden);
+    this.#evicted = new Map(evicted.map(({ origin, upTo, ahead }) => [origin, new Seen(upTo, ahead)]));
     this.#seen = new Map(seen.map(({ origin, upTo, ahead }) => [origin, new Seen(upTo, ahead)]));
     this.#newest = seen.at(-1)?.origin ?? 0;
     this.#repeated = new Map(repeated.map(({ instance, batches }) => [instance, new Set(batches)]));

@@ -70,3 +70,24 @@ test("evicted incarnations change neither what replicas skip, nor what earlier r
   }
   expect(restored.before([])).toEqual(repeats.before([]));
 });
+
+test("the copies of unvoted commands are stored in rows that earlier releases do not use", () => {
+  const [repeats, restored] = [new RepeatedBatches(), new RepeatedBatches()];
+  const entries = [1, 2, 3].map((sequence) =>
+    ({ instance: sequence, kind: "batch", batches: [{ origin: 7, sequence }] }) as unknown as Entry
+  );
+  for (const entry of entries) {
+    repeats.learn(entry);
+    repeats.copies.add(entry.batches[0]!, entry.instance, entry.instance !== 2);
+  }
+  const stored = [
+    { origin: 7, upTo: 0, ahead: [2 ** 50 + 7, 1] },
+    { origin: 7, upTo: 0, ahead: [2 ** 51 + 7, 2] },
+    { origin: 7, upTo: 2, ahead: [] },
+  ];
+  expect(repeats.before(entries.slice(2))).toEqual(stored);
+
+  restored.restore(stored, []);
+  expect([1, 2, 3].map((sequence) => restored.copies.isKept(7, sequence))).toEqual([true, false, null]);
+  expect(restored.before([])).toEqual(stored);
+});

@@ -1,12 +1,8 @@
 /** Runs one seed and reports its outcome. */
 import { AssertionError } from "../../core/assert.ts";
-import type { NodeId } from "../../core/ids.ts";
-import type { NodeView } from "../../core/view.ts";
 import type { LinkDriver } from "../../edge/network/link/open.ts";
-import { excused } from "../search/excusing.ts";
 import { Violation } from "../sim/oracle/violation.ts";
 import { JobKeys } from "./check/job_keys.ts";
-import { TrimmedCopies } from "./check/trimmed_copies.ts";
 import { has } from "./features/feature.ts";
 import { drawPlan, type Plan, type PlanOptions } from "./plan.ts";
 import type { BackupFile } from "./work/saved.ts";
@@ -51,7 +47,7 @@ export async function runPlan(plan: Plan, observe?: (world: World) => Disposable
       work: { ...one.work, jobKeys, ...restore !== null && { restore } },
     });
     const observer = observe?.(world);
-    failure = await failureOf(world);
+    failure = await world.run().then(() => null, toFailure);
     observer?.[Symbol.dispose]();
     world.faults.close();
     for (const [name, count] of countsOf(world)) counts[name] = (counts[name] ?? 0) + count;
@@ -60,19 +56,6 @@ export async function runPlan(plan: Plan, observe?: (world: World) => Disposable
     if (failure !== null) break;
   }
   return { seed: plan.seed, link: plan.link, failure, digest, counts };
-}
-
-async function failureOf(world: World): Promise<Failure | null> {
-  using copies = world.plan.unvotedUntil > 0 ? new TrimmedCopies() : null;
-  const failure = await world.run().then(() => null, toFailure);
-  if (copies === null || failure?.check !== "changes" && failure?.check !== "liveness") return failure;
-  const views = new Map<NodeId, NodeView>();
-  for (const id of world.reachable()) {
-    const { incarnation } = world.machines.get(id)!;
-    if (!incarnation?.up) return failure;
-    views.set(id, incarnation.node!.wholeView());
-  }
-  return copies.blocksGroup(views) && excused("trimmed-unvoted-copy") ? null : failure;
 }
 
 function sourceOf({ seed }: Plan): Plan {

@@ -4,7 +4,7 @@
  *
  * Any node that sees unvoted commands forwards them to the groups that lack them, so that
  * they complete even if their proposer has crashed. A node that skipped part of a log by installing
- * a checkpoint queries its peers.
+ * a checkpoint finds the skipped copies in its metadata (copies.ts), or else queries its peers.
  *
  * A node trims no copy of a command before it has written `settled` for all its groups, and its
  * `base` records reach back to the first unsettled one. If peers have trimmed all traces of a
@@ -69,6 +69,7 @@ export class MultiGroupTracker {
     if (header.hasCommitVotes) return;
     this.#last.set(id, entry.instance);
     const late = entry.stamp - header.at;
+    repeats.copies.add(batch, entry.instance, late === 0);
     const name = nameOf(batch, header);
     const open = this.#open.get(name) ?? this.#begin(name, header, batch);
     open.locations.set(id, entry.instance);
@@ -228,6 +229,10 @@ export class MultiGroupTracker {
         this.#open.delete(name);
         continue;
       }
+      if (open.outcome === null && this.#recall(open)) {
+        this.#close(name, open);
+        continue;
+      }
       for (const { group, sequence } of missing(open)) {
         this.#groups.get(group)?.shape.bring({ ...open.batch, sequence });
       }
@@ -307,6 +312,17 @@ export class MultiGroupTracker {
       if (outcome === null) first = Math.min(first, locations.get(id) ?? Infinity);
     }
     return first;
+  }
+
+  /** Settles the commands from what the groups remember of their copies. Returns whether that was enough. */
+  #recall(open: Open): boolean {
+    const kept = open.header.parts.map(({ group: id, sequence }) => {
+      const group = this.#groups.get(id);
+      if (group === undefined || group.history.isDiverged) return null;
+      return group.repeats.copies.isKept(open.batch.origin, sequence);
+    });
+    if (kept.includes(false) || !kept.includes(null)) this.#settle(open, !kept.includes(false));
+    return open.outcome !== null;
   }
 
   #settle(open: Open, outcome: boolean): void {
