@@ -250,11 +250,6 @@ export const excuses = {
     sentence:
       "Until the time is confirmed, a node reports dates such as `expiresAtMs` by its own wall clock.",
   },
-  "trimmed-unvoted-copy": {
-    covers:
-      "Work or a change that does not complete, while every replica of a group waits for the copy of a multi-group command of 0.1.1 that all nodes have trimmed. The run ends there, without its final checks.",
-    finding: "trimmed-copy-blocks-group",
-  },
   "whole-unvoted-commands": {
     covers:
       "Where values are stored is not checked in a run with the multi-group commands of 0.1.1, which give every group the whole command.",

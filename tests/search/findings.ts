@@ -32,9 +32,21 @@ const cluster: readonly Finding[] = [{
 }, {
   name: "trimmed-copy-blocks-group",
   summary:
-    "A replica decides an unvoted command of 0.1.x from its copy in each other group's log, and core/group/legacy/tracker.ts waits for that copy. Those groups trim without waiting for the replica. If no replica of its group has recorded the outcome by then, as after a power loss during the upgrade, the group stays blocked. A fix needs a stored outcome.",
+    "A replica decides an unvoted command of 0.1.x from its copy in each other group's log, or from the record of that copy in the group's checkpoints. If 0.5.0 or an earlier release wrote the first checkpoint that covers the copy, there is no record. If no replica of the first group has the outcome by then, that group stays blocked. Found by reading.",
   harm: "lasting",
-  evidence: { kind: "test", file: "tests/world/check/trimmed_copies.test.ts" },
+  evidence: { kind: "code", file: "core/group/legacy/copies.ts", quote: "export class Copies" },
+}, {
+  name: "request-waits-for-paused-node",
+  summary:
+    "A client sends its timeout as a duration, so a write's deadline begins when a node reads the request. One that has waited in the socket of a paused node, or on its way there, is ordered long after the client has given up, and can replace a newer value. Reproduced with SIGSTOP.",
+  harm: "wrong data",
+  evidence: { kind: "code", file: "docs/reference/guarantees.md", quote: "from the client to that" },
+}, {
+  name: "doctor-fails-on-new-link",
+  summary:
+    "`doctor` counts a link that is still being opened as failed. So its first run can fail in a healthy cluster whose regions have had no contact. A repeat passes. Reproduced.",
+  harm: "usability",
+  evidence: { kind: "code", file: "edge/cli/doctor/findings.ts", quote: "if (!link.connected) {" },
 }, {
   name: "diverged-node-blocks-ring",
   summary:
@@ -408,7 +420,7 @@ const applications: readonly Finding[] = [{
 }, {
   name: "records-without-reserve",
   summary:
-    "The idempotency records of spanning groups, and those that a move has brought, are evicted oldest first, whoever wrote them. Many JWT subjects without a tenant count as many small holders. After such a flood, a neighbour's unmarked retry is applied again. Found by reading.",
+    "The idempotency records of spanning groups are evicted oldest first, whoever wrote them. After a flood, a neighbour's unmarked retry is applied again. Their replicas hold different sets of records, since one whose log is gone stores none, so a reserve needs a placeholder in every replica. Found by reading.",
   harm: "wrong data",
   evidence: {
     kind: "code",
