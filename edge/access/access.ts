@@ -2,7 +2,7 @@
  * The boundary between protocol adapters and a node. An adapter is given an `Access` and nothing else of the node:
  * `authenticate` is its only way to data, and the other members are public information, or serve `?node=`.
  */
-import type { NodeId, Now } from "../../core/ids.ts";
+import type { NodeId, Now, Stamp } from "../../core/ids.ts";
 import { metaId, type NodeSpec } from "../../core/topology.ts";
 import type { Carillon, Version } from "../../services/api.ts";
 import { learnOfClosings } from "../../services/dispatch/restore_dispatcher.ts";
@@ -289,6 +289,11 @@ export class Access {
     const cluster = this.#node.fingerprint?.();
     const region = this.nodes.find(({ name }) => name === this.nodeName)?.region;
     return cluster === undefined || region === undefined ? undefined : { cluster, region };
+  }
+
+  /** This node's hybrid clock, which dates the writes that `?node=` forwards. */
+  stamp(): Stamp | undefined {
+    return this.#node.carillon.context?.orderer.multiGroup.clock().stamp;
   }
 
   /** For the writes of authenticated callers. */

@@ -394,6 +394,8 @@ export class Admitted {
   /** Called before the request becomes a stream. Throws to refuse that. */
   beforeLinger: (() => void) | null = null;
   arrival: Arrival | null = null;
+  /** How long it was on its way from another node. That is part of its timeout. */
+  transitMs = 0;
   readonly #admission: Admission;
   readonly #isRenewal: boolean;
   readonly #holder: Holder;
@@ -434,7 +436,8 @@ export class Admitted {
 
   /** How much of its timeout has passed. */
   spentMs(): number {
-    return this.#admission.clock.mono() - (this.#hasDeadline ? this.since : this.#progressAtMs);
+    return this.#admission.clock.mono() - (this.#hasDeadline ? this.since : this.#progressAtMs) +
+      this.transitMs;
   }
 
   /** Whether it has lasted longer than its timeout, as a slow upload may. */

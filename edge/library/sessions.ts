@@ -24,7 +24,7 @@ export interface Calls extends Omit<api.Session, "transact" | "sessionToken"> {
   readonly snapshot: TakeSnapshot;
   readonly callers?: Callers & Pausing;
   /** That of an embedded node. */
-  readonly clientOrder?: Pick<ClientOrder, "followSession">;
+  readonly clientOrder?: Pick<ClientOrder, "followSession" | "withEnd">;
   readonly samples?: Samples;
 }
 
@@ -85,7 +85,7 @@ export class TrackedSession implements api.Session {
   txn(): api.NewTxn {
     const txn: api.Txn = this.#calls.txn();
     const { commit } = txn;
-    txn.commit = (options) => this.#state.write(() => commit.call(txn, options), options);
+    txn.commit = (options) => this.#state.write((options) => commit.call(txn, options), options);
     return txn;
   }
 
@@ -130,14 +130,19 @@ class State {
   }
 
   /** Orders a write after the session's earlier calls, which another process may have made. */
-  write<T>(start: () => Promise<T>, options: api.CallOptions | undefined): Promise<T> {
-    if (this.#given === empty) return start().then(this.observe, this.#failed);
+  write<T>(
+    start: (options: api.CallOptions | undefined) => Promise<T>,
+    options: api.CallOptions | undefined,
+  ): Promise<T> {
+    if (this.#given === empty) return start(options).then(this.observe, this.#failed);
     const { callers = oneCaller, clientOrder } = this.#calls;
     const following = clientOrder?.followSession(
       parseAfter(this.#given),
       () => options?.timeoutMs ?? Infinity,
     );
-    return (following?.then(start) ?? callers.inSession(this.#given, start)).then(this.observe, this.#failed);
+    const ending = following === undefined ? options : clientOrder!.withEnd(options);
+    const run = (): Promise<T> => start(ending);
+    return (following?.then(run) ?? callers.inSession(this.#given, run)).then(this.observe, this.#failed);
   }
 
   /** A write that was applied without its results has its position in the error. */
@@ -197,7 +202,12 @@ class Tracker implements Invoker {
     const { effect, isStream, parameters } = operation;
     if (isStream || effect === "ongoing") return callOn(this.#target, operation, args);
     const options = optionsIn<api.KvReadOptions>(operation, args);
-    if (effect !== "read") return this.#state.write(() => this.#call(operation, args), options) as Result;
+    if (effect !== "read") {
+      return this.#state.write((ending) => {
+        if (ending !== options) args[parameters.length] = ending;
+        return this.#call(operation, args);
+      }, options) as Result;
+    }
     if (isOutside(options)) return this.#call(operation, args) as Result;
     if (!isStrictRead(options) && this.#state.covers(options)) {
       args[parameters.length] = this.#state.optionsFor(options);

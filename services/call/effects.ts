@@ -84,5 +84,9 @@ export function copyWith(options: object | undefined, effects: Effects | undefin
     return copy;
   }
   // A copy lacks inherited options, such as the `signal` of an AbortController.
-  return new Proxy(copy, { get: (_, name) => Reflect.get(name in copy ? copy : options, name) });
+  return new Proxy(copy, {
+    get: (_, name) => Reflect.get(name in copy ? copy : options, name),
+    // So that a copy of this copy has them too.
+    getPrototypeOf: () => Object.getPrototypeOf(options),
+  });
 }

@@ -4,7 +4,7 @@ import type { GroupId } from "../../core/ids.ts";
 import { reasonOf, reworded } from "../../core/reasons.ts";
 import type { IdempotentOptions } from "../api.ts";
 import type { Context } from "./context.ts";
-import { type Effects, effectsOf, withOutcome } from "./effects.ts";
+import { copyWith, type Effects, effectsOf, withOutcome } from "./effects.ts";
 import { inProgress, parseScopedKey } from "./idempotency/idempotency.ts";
 import { blockerOf, refuseBlocked, until } from "./reads/blocked.ts";
 import type { Claim } from "../machines/parking/claims.ts";
@@ -17,7 +17,7 @@ import { asFirstAttempt, firstSince, lacksBound } from "./idempotency/first_atte
 import { fewClaims } from "./memory/growth.ts";
 import { refuseGrowth } from "./memory/new_keys.ts";
 import { inTurn } from "./memory/parked_turn.ts";
-import { callerEndOf, hasDeadlines } from "./peers/deadline.ts";
+import { callerEndOf, hasDeadlines, overdue } from "./peers/deadline.ts";
 import { type Elsewhere, sendOnBalance } from "./quotas/shards.ts";
 import { resendsOf } from "./idempotency/resends.ts";
 import { resentSince } from "./idempotency/resent_since.ts";
@@ -243,11 +243,19 @@ function sendAdmitted<T>(context: Context, command: Command, parts: number): Pro
   const cause = commit.isParking || isMultiGroup(command)
     ? () => blockerOf(context, groups ?? [group], service, bytes)
     : undefined;
-  const call = { what, options, write: true, parts, cause };
   const timeoutMs = options?.timeoutMs ?? limits.timeoutMs;
   let endsAt = callerEndOf(options);
+  const call = {
+    what,
+    options: withRest(options, timeoutMs, endsAt - context.mono()),
+    write: true,
+    parts,
+    cause,
+  };
   const replies = requests.ask<T>(call, function start(request): void {
     if (restoreGate.isActive) restoreGate.check([...groups ?? [group], ...awaited ?? []], what);
+    const leftMs = endsAt === Infinity ? timeoutMs : Math.min(timeoutMs, endsAt - context.mono());
+    if (leftMs <= 0) throw overdue(what());
     const isHeld = !isRemote(context, command) &&
       (outages.holds(group, request, what, start) ||
         awaited?.some((id) => outages.holds(id, request, what, start)));
@@ -255,7 +263,6 @@ function sendAdmitted<T>(context: Context, command: Command, parts: number): Pro
     if (service < keyedBit && commit.isParking) {
       refuseBlocked(context, groups ?? [group], service, bytes, what);
     }
-    const leftMs = endsAt === Infinity ? timeoutMs : Math.min(timeoutMs, endsAt - context.mono());
     if (isMultiGroup(command)) {
       end = commit.propose({ ...command, request, timeoutMs: leftMs, groups: groups! });
     } else {
@@ -275,6 +282,12 @@ function sendAdmitted<T>(context: Context, command: Command, parts: number): Pro
   const effects = effectsOf(options);
   if (effects !== undefined) record(effects, replies as Promise<Ordered>);
   return replies;
+}
+
+/** After a wait, the reply is awaited only for the rest of the timeout. Calls that have hardly waited share a timer. */
+function withRest(options: Command["options"], timeoutMs: number, restMs: number): Command["options"] {
+  if (!(restMs < timeoutMs * 15 / 16)) return options;
+  return Object.assign(copyWith(options, undefined), { timeoutMs: Math.max(1, Math.ceil(restMs)) });
 }
 
 function isMultiGroup({ groups, isReadLock }: Command): boolean {

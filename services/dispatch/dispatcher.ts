@@ -6,6 +6,7 @@ import type { CallOptions, IdempotentOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { asFirstAttempt, lacksBound } from "../call/idempotency/first_attempt.ts";
 import { type Gate, gateOf } from "../call/gate.ts";
+import { withEnd } from "../call/peers/deadline.ts";
 import { followingRedirects, isRedirect } from "../call/peers/redirects.ts";
 import { checkStrict, passedByAll } from "../call/ordering/strict.ts";
 import { tightened } from "../call/arguments/strict_read.ts";
@@ -33,6 +34,9 @@ export class Dispatcher implements Invoker {
   }
 
   invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
+    if (operation.effect !== "read" && this.#context.obeysQuotas) {
+      args[operation.parameters.length] = withEnd(this.#context, optionsIn(operation, args));
+    }
     const result = this.#pass(operation, args);
     if (needsCommand(operation, args)) {
       this.#outcomes.watch(result as Promise<unknown>, optionsIn<CallOptions>(operation, args)?.timeoutMs);

@@ -8,7 +8,7 @@ import type { CallOptions, GenerationOptions, IdempotentOptions, ReadOptions } f
 import type { Context } from "../call/context.ts";
 import { carrying, effectsOf } from "../call/effects.ts";
 import { polled } from "../call/pacing/polled.ts";
-import { callerEndOf, endingAt } from "../call/peers/deadline.ts";
+import { endingLike } from "../call/peers/deadline.ts";
 import { readable } from "../call/reads/blocked.ts";
 import { logClaim } from "../machines/parking/claims.ts";
 import { ready } from "../call/ready.ts";
@@ -273,7 +273,7 @@ export function withoutConsistency(options: CallOptions | undefined): CallOption
     ...(signal === undefined ? {} : { signal }),
     ...(timeoutMs === undefined ? {} : { timeoutMs }),
   };
-  return withTimer(carrying(endingAt(rest, callerEndOf(options)), effectsOf(options)), timerOf(options));
+  return withTimer(carrying(endingLike(rest, options), effectsOf(options)), timerOf(options));
 }
 
 export function notFound(name: string): never {

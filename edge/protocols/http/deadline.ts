@@ -11,16 +11,18 @@ import type { HttpLimits } from "./limits.ts";
 import { admittedOf } from "./sessions.ts";
 
 /**
- * If less than this fraction of the timeout has passed, the full one is used. Timers may be late by as much, and calls
- * with the same timeout share a timer.
+ * Whether the full timeout is used, so that calls with the same one share a timer. Timers may be late by a sixteenth anyway,
+ * but the deadline of a write allows only a fixed time.
  */
-const negligible = 1 / 16;
+export function isNegligible(spentMs: number, timeoutMs: number): boolean {
+  return spentMs < Math.min(timeoutMs / 16, 250);
+}
 
 /** The options with the remaining time. Throws `timeout` with outcome `none` if there is none. */
 export function withinDeadline<T extends CallOptions>(request: Request, options: T, limits: HttpLimits): T {
   const timeoutMs = options.timeoutMs ?? limits.timeoutMs;
   const left = leftMs(request, timeoutMs);
-  return timeoutMs - left < timeoutMs * negligible ? options : { ...options, timeoutMs: left };
+  return isNegligible(timeoutMs - left, timeoutMs) ? options : { ...options, timeoutMs: left };
 }
 
 /** At least one millisecond. Throws `timeout` if none is left. */

@@ -20,7 +20,7 @@ import { announcedBytes } from "./body.ts";
 import type { Result, Route, ServerContext } from "./context.ts";
 import { authenticate } from "./guard.ts";
 import { largeBytes, noRoomFor } from "./large_responses.ts";
-import { forwardToNode } from "./named_node.ts";
+import { countTransit, forwardToNode } from "./named_node.ts";
 import { followClient } from "./order.ts";
 import { none, type Query } from "./params.ts";
 import { problemReply, type Reply } from "./reply.ts";
@@ -117,8 +117,10 @@ export class Exchange implements Arrival {
   }
 
   #serve(): Result {
-    const { handle, runs } = this.#route;
+    const { handle, runs, isBatch } = this.#route;
     const writes = runs !== undefined && runs.effect !== "read";
+    const refusal = writes || isBatch ? countTransit(this.#server, this.#request) : undefined;
+    if (refusal !== undefined) return refusal;
     const following = writes ? followClient(this.#server, this.#request, this.#query) : undefined;
     if (following === undefined) return handle!(this.#request, this.#query, this.#session);
     return following.then(() => handle!(this.#request, this.#query, this.#session));

@@ -22,12 +22,24 @@ import { admittedOf, waitSignal } from "./sessions.ts";
 import { streamFor, streamReply } from "./streams/streams.ts";
 
 const timeoutHeader = "carillon-timeout";
+/** The timestamp at which a write was forwarded, and that at which it arrived if it was late. */
+const sentHeader = "carillon-sent";
+const arrivedHeader = "carillon-arrived";
+/** The allowance for the difference of the two nodes' clocks. */
+const skewMs = 250;
 /** How long the named node gets to report a timeout or a revocation itself, with an error that the client can read. */
 const graceMs = 1_000;
 /** The named node also detects a stalled client, and tells it where to resume. So this node waits longer, by this factor. */
 const stallFactor = 2;
 /** These are about the named node's own connection. */
-const ownHeaders = ["connection", "keep-alive", "transfer-encoding", "content-encoding", "carillon-draining"];
+const ownHeaders = [
+  arrivedHeader,
+  "connection",
+  "keep-alive",
+  "transfer-encoding",
+  "content-encoding",
+  "carillon-draining",
+];
 
 /** The response of the node `name`. Throws `unreachable` if there is none. */
 export async function forwardToNode(
@@ -57,13 +69,42 @@ export async function forwardToNode(
     access.clock,
     limits,
     request,
-    (path, outgoing) =>
-      access.sendToNode(node.id, path, { ...outgoing, headers: { ...outgoing.headers, ...marks } }).catch(
-        lost,
-      ),
+    async (path, outgoing) => {
+      const send = (sent: number | undefined): Promise<Response> => {
+        const headers = {
+          ...outgoing.headers,
+          ...marks,
+          ...sent !== undefined && { [sentHeader]: `${sent}` },
+        };
+        return access.sendToNode(node.id, path, { ...outgoing, headers }).catch(lost);
+      };
+      const sentMs = access.clock.mono();
+      const first = await send(writes ? access.stamp() : undefined);
+      const arrived = first.headers.get(arrivedHeader);
+      if (arrived === null || outgoing.signal?.aborted) return first;
+      // A leap of the timestamps may have made it late. So it is dated again, by the named node's clock.
+      first.body?.cancel().catch(() => {});
+      return await send(Number(arrived) - Math.ceil((access.clock.mono() - sentMs) * 1_000));
+    },
   );
   if (writes && response.ok) admittedOf(request)!.effects.add();
   return await forwarded(server, request, response, lost);
+}
+
+/** At the named node, counts the time that a write was on its way towards its timeout. Returns a refusal if none is left. */
+export function countTransit({ access, limits }: ServerContext, request: Request): Reply | undefined {
+  const sent = request.headers.get(sentHeader);
+  if (sent === null) return;
+  const [admitted, stamp] = [admittedOf(request), access.stamp()];
+  if (admitted === undefined || stamp === undefined) return;
+  const transitMs = (stamp - Number(sent)) / 1_000 - admitted.ageMs() - skewMs;
+  if (!(transitMs > 0)) return;
+  admitted.transitMs = transitMs;
+  if (transitMs < (timeoutIn(request.headers, limits) ?? limits.timeoutMs)) return;
+  const message = "Cannot serve this request: its timeout passed on the way from another node";
+  return problemReply(new CarillonError("timeout", message, { retryable: true }), {
+    [arrivedHeader]: `${stamp}`,
+  });
 }
 
 /** Passes a request on, with what is left of its timeout. That lasts until the headers arrive: a stream has no time limit. */

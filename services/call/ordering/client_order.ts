@@ -10,7 +10,9 @@ import { formatPosition, type Position } from "../../../core/position.ts";
 import { errorFrom } from "../../../core/reasons.ts";
 import { groupById, hasGroup } from "../../../core/topology.ts";
 import { orderWaitMsMax } from "../../limits.ts";
+import type { CallOptions } from "../../api.ts";
 import type { Context } from "../context.ts";
+import { withEnd } from "../peers/deadline.ts";
 import { barrier } from "./barrier.ts";
 
 /** A nearer position is not worth a command in every group, since the clock will soon reach it. */
@@ -66,6 +68,11 @@ export class ClientOrder {
   /** Like `follow`, but ignores a token of another history, because its session could otherwise never write again. */
   followSession(token: Position, timeoutMs?: () => Millis): Promise<void> | undefined {
     return this.follow(token, timeoutMs, true);
+  }
+
+  /** For a write that is about to wait here, so that the wait counts towards its timeout. */
+  withEnd(options: CallOptions | undefined): CallOptions | undefined {
+    return withEnd(this.#context, options);
   }
 
   #poll(): void {

@@ -16,7 +16,7 @@ import { ForwardedBounds } from "../idempotency/first_attempt.ts";
 import { Resends, resendsOf } from "../idempotency/resends.ts";
 import { Bundles } from "./bundles.ts";
 import { type Kind, Packed, PeerCodec } from "./codec.ts";
-import { deadlineAt, endOfWrite, lateArrival } from "./deadline.ts";
+import { callerEndOf, deadlineAt, endOfWrite, lateArrival, overdue } from "./deadline.ts";
 import { Broken, errorOfPeer, type Exchange, noReply, single, type Turn } from "./exchange.ts";
 import { Liveness, type Ping } from "./liveness.ts";
 import type { Handler, PeerCall, PeerStream } from "./operations.ts";
@@ -184,6 +184,7 @@ export class Peers {
   ): Promise<Result> {
     const { options = {}, effect = "read", waitMs, trail } = calling;
     if (this.#runsHere(groups, calling)) return await run(this.#context, args, options);
+    if (effect !== "read" && this.#context.mono() >= callerEndOf(options)) throw overdue(calling.what());
     const { timeoutMs } = options;
     const timer = timerOf(options);
     for (const group of groups) {

@@ -4,6 +4,7 @@ import { errorFrom } from "../../../core/reasons.ts";
 import type { CallOptions } from "../../api.ts";
 import type { Context } from "../context.ts";
 import { within } from "../ready.ts";
+import { callerEndOf } from "./deadline.ts";
 
 const pauseMsMax = 200;
 
@@ -39,12 +40,13 @@ export async function followingRedirects<T>(
     }
     // The first redirects are usual: from this node to the data, perhaps by way of the catalog.
     if (tries < 2) continue;
-    if (pausedMs >= (options?.timeoutMs ?? context.limits.timeoutMs)) {
+    const pauseMs = Math.min(2 ** tries, pauseMsMax);
+    const isOver = context.mono() + pauseMs >= callerEndOf(options);
+    if (isOver || pausedMs >= (options?.timeoutMs ?? context.limits.timeoutMs)) {
       const text = "the nodes do not agree yet on which of them have the data";
       const remark = "; nothing was written, so try again";
       throw errorFrom("timeout", { action: what(), text, remark }, { retryable: true, cause: redirect });
     }
-    const pauseMs = Math.min(2 ** tries, pauseMsMax);
     pausedMs += pauseMs;
     await within(
       context,

@@ -1,7 +1,15 @@
 /** A write that has timed out cannot replace what its caller writes later. */
-import { expect, test } from "bun:test";
+import { expect, spyOn, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
+import {
+  acceptDeadline,
+  callerEndOf,
+  deadlineAt,
+  endOfWrite,
+} from "../../../services/call/peers/deadline.ts";
+import { keysMoving } from "../../../services/call/peers/redirects.ts";
+import { withoutConsistency } from "../../../services/log/find.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
@@ -117,7 +125,9 @@ test("the time that a forwarded write was on its way counts towards its deadline
       arrived.resolve(heal);
       yield* send(2, request, new AbortController().signal, ...rest);
     });
+  const deadline = cluster.sleep(23_000);
   await failure(cluster.node("n4").kv.put("order", "pending", { timeoutMs: 20_000 }));
+  await deadline;
   await cluster.node("n3").kv.put("order", "paid");
   (await arrived.promise)();
   await cluster.sleep(6_000);
@@ -171,3 +181,154 @@ test("a forwarded take reports an invalid waitMs", async () => {
   const take = cluster.node("n4").log("mails").consumer("sender").take({ waitMs: -60_000 });
   expect((await failure(take)).code).toBe("bad-request");
 });
+
+/** Every command asks for the command level first, so this stands for any wait at the node. */
+function waitBeforeCommands(cluster: Cluster, node: string, wait: Promise<unknown>): Disposable {
+  return spyOn(cluster.at(node).context.upgraded, "checkBase").mockReturnValue(wait as Promise<void>);
+}
+
+for (
+  const [name, options] of [["the default timeout", undefined], ["a timeout", { timeoutMs: 10_000 }]] as const
+) {
+  test(`${name} does not begin again after a wait`, async () => {
+    await using cluster = await started();
+    await cluster.node("n2").kv.put("order", "new");
+    const cut = cluster.sleep(9_000).then(() => cluster.cut(["n2"], ["n1", "n3"]));
+    const waiting = waitBeforeCommands(cluster, "n2", cut);
+    const failed = cluster.time(() => failure(cluster.node("n2").kv.put("order", "pending", options)));
+    waiting[Symbol.dispose]();
+    await cluster.sleep(13_000);
+    await cluster.node("n3").kv.put("order", "paid");
+    (await cut)();
+    await cluster.sleep(8_000);
+    expect(await text(cluster, "order")).toBe("paid");
+    expect(await failed).toBeLessThan(10_500);
+  });
+}
+
+test("a write whose timeout has passed during its waits is not proposed", async () => {
+  await using cluster = await started();
+  const node = cluster.node("n2");
+  await node.log("mails").create();
+  await node.log("mails").append("first");
+  const done = (await node.log("mails").consumer("sender").take()).jobs.map(({ id }) => id);
+  using _ = waitBeforeCommands(cluster, "n2", cluster.sleep(2_100));
+  const options = Object.freeze({ timeoutMs: 2_000 });
+  const errors = await Promise.all([
+    node.kv.put("order", "pending", options),
+    node.kv.delete("order", options),
+    node.kv.increment("count", 1, { ...options, idempotencyKey: "once" }),
+    node.txn().put("order", "pending").put("x", "pending").commit(options),
+    node.log("mails").append("late", options),
+    node.log("mails").consumer("sender").settle({ done, ...options }),
+    node.multicast(["main"], "late", options),
+  ].map(failure));
+  expect(errors.map(({ code, outcome }) => [code, outcome])).toEqual(errors.map(() => ["timeout", "none"]));
+  expect(await text(cluster, "order")).toBeUndefined();
+});
+
+test("the wait for a session's position counts towards the timeout", async () => {
+  await using cluster = await started();
+  const { position } = await cluster.node("n2").kv.read("order");
+  using _ = spyOn(cluster.at("n2").clientOrder, "followSession").mockReturnValue(cluster.sleep(600));
+  const session = cluster.node("n2").session(position);
+  const errors = await Promise.all([
+    session.kv.put("order", "pending", { timeoutMs: 500 }),
+    session.txn().put("order", "pending").commit({ timeoutMs: 500 }),
+  ].map(failure));
+  expect(errors.map(({ code, outcome }) => [code, outcome])).toEqual(errors.map(() => ["timeout", "none"]));
+});
+
+test("a write that is redirected keeps its deadline", async () => {
+  await using cluster = await started();
+  await cluster.node("n4").kv.put("order", "new");
+  let attempts = 0;
+  cluster.interceptPeerCalls("n4", (send) =>
+    async function* (node, request, signal, ...rest) {
+      if (!new TextDecoder().decode(request).includes("pending")) {
+        return yield* send(node, request, signal, ...rest);
+      }
+      await cluster.sleep(9_000);
+      if (attempts++ === 0) {
+        const { replicas } = cluster.at(node).context;
+        spyOn(replicas, "kv").mockImplementationOnce(() => {
+          throw keysMoving("write");
+        });
+      }
+      yield* send(node, request, new AbortController().signal, ...rest);
+    });
+  const put = cluster.node("n4").kv.put("order", "pending").catch(() => {});
+  await cluster.sleep(13_000);
+  await cluster.node("n3").kv.put("order", "paid");
+  await cluster.sleep(8_000);
+  await put;
+  expect([attempts, await text(cluster, "order")]).toEqual([2, "paid"]);
+});
+
+test("a deadline does not grow with further hops", async () => {
+  await using cluster = await started();
+  const { context } = cluster.at("n2");
+  const applications = Object.create(context, { obeysQuotas: { value: true } });
+  let options = { timeoutMs: 5_000 };
+  const ends = [1, 2, 3].map(() => {
+    const deadline = deadlineAt(context, endOfWrite(applications, withoutConsistency(options)!))!;
+    acceptDeadline(context, options = { timeoutMs: 60_000 }, deadline);
+    return callerEndOf(options);
+  });
+  expect(Math.max(...ends)).toBe(ends[0]!);
+});
+
+/** Calls `meanwhile` before each write with `?node=` leaves n4. */
+function beforeHop(cluster: Cluster, meanwhile: () => unknown): Disposable {
+  const { requests } = cluster.running("n4");
+  const send = requests.send.bind(requests);
+  return spyOn(requests, "send").mockImplementation(async (node, path, outgoing) => {
+    await meanwhile();
+    // The cancellation is lost.
+    return await send(node, path, { ...outgoing, signal: new AbortController().signal });
+  });
+}
+
+const namedWrites = {
+  put: ["/v1/kv/order", { method: "PUT", body: "pending" }],
+  batch: ["/v1/batch", {
+    method: "POST",
+    body: JSON.stringify({ calls: [{ put: "order", text: "pending" }] }),
+  }],
+} as const;
+
+for (const [name, [path, init]] of Object.entries(namedWrites)) {
+  const write = async (cluster: Cluster): Promise<string> =>
+    await (await fetch(`${cluster.url("n4")}${path}?node=n2&timeout=10s`, init)).text();
+
+  test(`the way to a named node counts towards the deadline of a ${name}`, async () => {
+    await using cluster = await started();
+    await cluster.node("n2").kv.put("order", "new");
+    const cut = cluster.sleep(9_000).then(() => cluster.cut(["n2"], ["n1", "n3"]));
+    using _ = beforeHop(cluster, () => cut);
+    const written = write(cluster);
+    await cluster.sleep(13_000);
+    await cluster.node("n3").kv.put("order", "paid");
+    (await cut)();
+    await cluster.sleep(8_000);
+    await written;
+    expect(await text(cluster, "order")).toBe("paid");
+  });
+
+  test(`a named node refuses a ${name} that arrives after its timeout`, async () => {
+    await using cluster = await started();
+    using _ = beforeHop(cluster, () => cluster.sleep(14_000));
+    await write(cluster);
+    await cluster.sleep(20_000);
+    expect(await text(cluster, "order")).toBeUndefined();
+  });
+
+  test(`a leap of the timestamps does not fail a ${name} at a named node`, async () => {
+    await using cluster = await started();
+    const { multiGroup } = cluster.at("n2").context.orderer;
+    const leapt = multiGroup.clock().stamp + 3_600_000_000;
+    using _ = beforeHop(cluster, () => multiGroup.observe(leapt));
+    await write(cluster);
+    expect(await text(cluster, "order")).toBe("pending");
+  });
+}

@@ -12,7 +12,7 @@ import type { TxnSteps } from "../../../formats/txn_body.ts";
 import { batchDescription } from "../api/batch.ts";
 import { isCborBody, readBody } from "../body.ts";
 import type { Method, ServerContext } from "../context.ts";
-import { leftMs } from "../deadline.ts";
+import { isNegligible, leftMs } from "../deadline.ts";
 import { accepted, type Format } from "../negotiate.ts";
 import { followClient } from "../order.ts";
 import { type Attempt, attemptOf, withAttempt, writeOptions } from "../params.ts";
@@ -118,7 +118,7 @@ class Batch {
     this.#defaults = defaults;
     this.#session = session.forCalls();
     this.#kv = this.#session.service.kv;
-    this.#since = session.timer!.startedMs;
+    this.#since = session.timer!.startedMs - (session.admitted?.transitMs ?? 0);
     this.#following = following;
     following?.then(() => {
       this.#following = undefined;
@@ -202,7 +202,7 @@ class Batch {
     // A call's own timeout includes the upload.
     const spentMs = options.timeoutMs === undefined ? undefined : this.#waitedMs;
     // Calls with the same timeout share a timer, so a negligible wait is not subtracted.
-    options.timeoutMs = this.#waitedMs * 16 < timeoutMs
+    options.timeoutMs = isNegligible(this.#waitedMs, timeoutMs)
       ? timeoutMs
       : leftMs(this.#request, timeoutMs, spentMs);
     if (this.#defaults.strict) options.strict ??= true;
