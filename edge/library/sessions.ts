@@ -133,6 +133,7 @@ class State {
   write<T>(
     start: (options: api.CallOptions | undefined) => Promise<T>,
     options: api.CallOptions | undefined,
+    isStepwise = false,
   ): Promise<T> {
     if (this.#given === empty) return start(options).then(this.observe, this.#failed);
     const { callers = oneCaller, clientOrder } = this.#calls;
@@ -140,7 +141,7 @@ class State {
       parseAfter(this.#given),
       () => options?.timeoutMs ?? Infinity,
     );
-    const ending = following === undefined ? options : clientOrder!.withEnd(options);
+    const ending = following === undefined || isStepwise ? options : clientOrder!.withEnd(options);
     const run = (): Promise<T> => start(ending);
     return (following?.then(run) ?? callers.inSession(this.#given, run)).then(this.observe, this.#failed);
   }
@@ -203,10 +204,11 @@ class Tracker implements Invoker {
     if (isStream || effect === "ongoing") return callOn(this.#target, operation, args);
     const options = optionsIn<api.KvReadOptions>(operation, args);
     if (effect !== "read") {
-      return this.#state.write((ending) => {
+      const start = (ending: api.CallOptions | undefined): Promise<unknown> => {
         if (ending !== options) args[parameters.length] = ending;
         return this.#call(operation, args);
-      }, options) as Result;
+      };
+      return this.#state.write(start, options, operation.isStepwise) as Result;
     }
     if (isOutside(options)) return this.#call(operation, args) as Result;
     if (!isStrictRead(options) && this.#state.covers(options)) {

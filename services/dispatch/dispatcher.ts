@@ -34,7 +34,7 @@ export class Dispatcher implements Invoker {
   }
 
   invoke<Args extends unknown[], Result>(operation: Operation<Args, Result>, args: Args): Result {
-    if (operation.effect !== "read" && this.#context.obeysQuotas) {
+    if (operation.effect !== "read" && !operation.isStepwise && this.#context.obeysQuotas) {
       args[operation.parameters.length] = withEnd(this.#context, optionsIn(operation, args));
     }
     const result = this.#pass(operation, args);

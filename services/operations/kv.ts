@@ -76,6 +76,7 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
   },
   deleteRange: {
     ...writes,
+    isStepwise: true,
     deletes: true,
     scope: erased,
     parameters: [deletedRange],
@@ -84,6 +85,7 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
   },
   revert: {
     ...writes,
+    isStepwise: true,
     deletes: true,
     scope: erased,
     parameters: [deletedRange, "moment"],
@@ -92,6 +94,7 @@ export const kvOperations: Operations<Kv> = operationsOf<Kv>("kv.", {
   },
   purge: {
     right: "purge",
+    isStepwise: true,
     effect: "repeatable",
     deletes: true,
     scope: erased,

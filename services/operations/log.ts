@@ -145,6 +145,7 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
   },
   replay: {
     ...consumes,
+    isStepwise: true,
     leavesStrict: true,
     effect: "write",
     deletes: true,

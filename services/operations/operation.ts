@@ -62,6 +62,8 @@ export interface Operation<Args extends unknown[] = unknown[], Result = unknown>
   readonly isStream?: boolean;
   /** A write that is one command, after which nothing can throw. Its errors need no correction. */
   readonly isOneCommand?: boolean;
+  /** It consists of any number of writes, each with its own timeout. */
+  readonly isStepwise?: boolean;
   /** It leaves `strict` to the dispatcher, which waits for the position in its result. */
   readonly leavesStrict?: boolean;
   /** A lock or lease is lost if it is refused for long, so it has room on an overloaded node. */
@@ -120,6 +122,7 @@ export function operationsOf<T>(
     deletes: false,
     isStream: false,
     isOneCommand: false,
+    isStepwise: false,
     leavesStrict: false,
     isRenewal: false,
     waits: false,
