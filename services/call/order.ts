@@ -17,7 +17,7 @@ import { asFirstAttempt, firstSince, lacksBound } from "./idempotency/first_atte
 import { fewClaims } from "./memory/growth.ts";
 import { refuseGrowth } from "./memory/new_keys.ts";
 import { inTurn } from "./memory/parked_turn.ts";
-import { callerEndOf, hasDeadlines, overdue } from "./peers/deadline.ts";
+import { callerEndOf, hasDeadlines, overdue } from "./deadline.ts";
 import { type Elsewhere, sendOnBalance } from "./quotas/shards.ts";
 import { resendsOf } from "./idempotency/resends.ts";
 import { resentSince } from "./idempotency/resent_since.ts";

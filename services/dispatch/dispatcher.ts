@@ -6,7 +6,7 @@ import type { CallOptions, IdempotentOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
 import { asFirstAttempt, lacksBound } from "../call/idempotency/first_attempt.ts";
 import { type Gate, gateOf } from "../call/gate.ts";
-import { withEnd } from "../call/peers/deadline.ts";
+import { withEnd } from "../call/deadline.ts";
 import { followingRedirects, isRedirect } from "../call/peers/redirects.ts";
 import { checkStrict, passedByAll } from "../call/ordering/strict.ts";
 import { tightened } from "../call/arguments/strict_read.ts";

@@ -8,7 +8,7 @@ import type { CallOptions, GenerationOptions, IdempotentOptions, ReadOptions } f
 import type { Context } from "../call/context.ts";
 import { carrying, effectsOf } from "../call/effects.ts";
 import { polled } from "../call/pacing/polled.ts";
-import { endingLike } from "../call/peers/deadline.ts";
+import { endingLike } from "../call/deadline.ts";
 import { readable } from "../call/reads/blocked.ts";
 import { logClaim } from "../machines/parking/claims.ts";
 import { ready } from "../call/ready.ts";

@@ -18,7 +18,7 @@ import type {
   Taken,
   TakeOptions,
 } from "../api.ts";
-import { endingAt } from "../call/peers/deadline.ts";
+import { endingAt } from "../call/deadline.ts";
 import { isRedirect } from "../call/peers/redirects.ts";
 import { generationOf, type Homed } from "../machines/log/command.ts";
 import {

@@ -12,7 +12,7 @@ import { groupById, hasGroup } from "../../../core/topology.ts";
 import { orderWaitMsMax } from "../../limits.ts";
 import type { CallOptions } from "../../api.ts";
 import type { Context } from "../context.ts";
-import { withEnd } from "../peers/deadline.ts";
+import { withEnd } from "../deadline.ts";
 import { barrier } from "./barrier.ts";
 
 /** A nearer position is not worth a command in every group, since the clock will soon reach it. */

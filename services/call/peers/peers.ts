@@ -16,7 +16,7 @@ import { ForwardedBounds } from "../idempotency/first_attempt.ts";
 import { Resends, resendsOf } from "../idempotency/resends.ts";
 import { Bundles } from "./bundles.ts";
 import { type Kind, Packed, PeerCodec } from "./codec.ts";
-import { callerEndOf, deadlineAt, endOfWrite, lateArrival, overdue } from "./deadline.ts";
+import { callerEndOf, deadlineAt, endOfWrite, lateArrival, overdue } from "../deadline.ts";
 import { Broken, errorOfPeer, type Exchange, noReply, single, type Turn } from "./exchange.ts";
 import { Liveness, type Ping } from "./liveness.ts";
 import type { Handler, PeerCall, PeerStream } from "./operations.ts";

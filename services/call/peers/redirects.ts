@@ -4,7 +4,7 @@ import { errorFrom } from "../../../core/reasons.ts";
 import type { CallOptions } from "../../api.ts";
 import type { Context } from "../context.ts";
 import { within } from "../ready.ts";
-import { callerEndOf } from "./deadline.ts";
+import { callerEndOf } from "../deadline.ts";
 
 const pauseMsMax = 200;
 

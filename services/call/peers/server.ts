@@ -15,7 +15,7 @@ import { withBegan } from "../idempotency/first_attempt.ts";
 import { givenResends, withResends } from "../idempotency/resends.ts";
 import { BundleReplies } from "./bundle_replies.ts";
 import type { Packed, PeerCodec } from "./codec.ts";
-import { acceptDeadline } from "./deadline.ts";
+import { acceptDeadline } from "../deadline.ts";
 import { callNamed, streamNamed } from "./operations.ts";
 import type { CallHead, CallRun, PeerError, PeerReply, PeerRequest, PeerTransport } from "./transport.ts";
 

@@ -7,7 +7,7 @@ import {
   callerEndOf,
   deadlineAt,
   endOfWrite,
-} from "../../../services/call/peers/deadline.ts";
+} from "../../../services/call/deadline.ts";
 import { keysMoving } from "../../../services/call/peers/redirects.ts";
 import { withoutConsistency } from "../../../services/log/find.ts";
 import { Cluster } from "../../harness/cluster.ts";

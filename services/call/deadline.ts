@@ -2,13 +2,13 @@
  * The end of a write, which is set once, when the call enters a node. It is forwarded as a timestamp, since a duration would not
  * show how long the request was on its way (docs/design/calls.md#deadlines-of-writes).
  */
-import { CarillonError } from "../../../core/errors.ts";
-import type { Millis, Stamp } from "../../../core/ids.ts";
-import { mark } from "../../../core/mark.ts";
-import { errorFrom } from "../../../core/reasons.ts";
-import type { CallOptions, TakeOptions } from "../../api.ts";
-import type { Context } from "../context.ts";
-import { copyWith } from "../effects.ts";
+import { CarillonError } from "../../core/errors.ts";
+import type { Millis, Stamp } from "../../core/ids.ts";
+import { mark } from "../../core/mark.ts";
+import { errorFrom } from "../../core/reasons.ts";
+import type { CallOptions, TakeOptions } from "../api.ts";
+import type { Context } from "./context.ts";
+import { copyWith } from "./effects.ts";
 
 const key: unique symbol = Symbol("caller's end");
 const slackKey: unique symbol = Symbol("slack");
