@@ -40,6 +40,15 @@ export function withEnd(context: Context, options: TakeOptions | undefined): Cal
   return laterMs >= 0 && laterMs <= sharedMs ? shared : shared = endingAt({}, endsAt + sharedMs);
 }
 
+/**
+ * For the further commands of a call that has made progress, each of which has its own timeout. A forwarded call keeps its
+ * end, because the first node stops waiting then.
+ */
+export function forLaterSteps<T extends object | undefined>(options: T): T {
+  if (options === undefined || slackKey in options) return options;
+  return endingAt(copyWith(options, undefined), Infinity) as T;
+}
+
 /** The error for a write whose end has passed before it was proposed or forwarded. */
 export function overdue(action: string): CarillonError {
   const text = "its timeout passed while it was waiting at this node";

@@ -8,7 +8,7 @@ import type { CallOptions, GenerationOptions, IdempotentOptions, ReadOptions } f
 import type { Context } from "../call/context.ts";
 import { carrying, effectsOf } from "../call/effects.ts";
 import { polled } from "../call/pacing/polled.ts";
-import { endingLike } from "../call/deadline.ts";
+import { endingLike, forLaterSteps } from "../call/deadline.ts";
 import { readable } from "../call/reads/blocked.ts";
 import { logClaim } from "../machines/parking/claims.ts";
 import { ready } from "../call/ready.ts";
@@ -254,7 +254,7 @@ export function orderIn<R extends { readonly kind: string } = LogResult>(
     return context.anywhere.orderForLog<R>(command);
   }
   return trimAhead(context, log, trims, command, withoutConsistency(options))
-    .then(() => context.anywhere.orderForLog<R>(command));
+    .then(() => context.anywhere.orderForLog<R>({ ...command, options: forLaterSteps(options) }));
 }
 
 function isRefusal(result: { readonly kind: string }): result is Refusal {

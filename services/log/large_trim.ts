@@ -2,6 +2,7 @@
 import { start } from "../../core/position.ts";
 import type { CallOptions } from "../api.ts";
 import type { Context } from "../call/context.ts";
+import { forLaterSteps } from "../call/deadline.ts";
 import { parseScopedKey } from "../call/idempotency/idempotency.ts";
 import { type Command, order } from "../call/order.ts";
 import { ready } from "../call/ready.ts";
@@ -61,6 +62,7 @@ export async function trimAhead(
       : { service: queueService, bytes: encodeDropKept(log.name, offset) };
     const { result } = await order<LogResult | QueueResult>(context, { ...step, group, what, options });
     if (result.kind !== "trimmed" && result.kind !== "applied") return;
+    options = forLaterSteps(options);
   }
 }
 

@@ -131,6 +131,7 @@ export const logOperations: Operations<LogCalls> = operationsOf<LogCalls>("log."
   cancel: { ...appends, parameters: ["other"], options: idempotent },
   restoreJobs: {
     ...manages,
+    isStepwise: true,
     leavesStrict: true,
     parameters: ["other"],
     options: call,

@@ -18,7 +18,7 @@ import type {
   Taken,
   TakeOptions,
 } from "../api.ts";
-import { endingAt } from "../call/deadline.ts";
+import { endingAt, forLaterSteps } from "../call/deadline.ts";
 import { isRedirect } from "../call/peers/redirects.ts";
 import { generationOf, type Homed } from "../machines/log/command.ts";
 import {
@@ -222,7 +222,7 @@ export class OneConsumer implements Consumer {
   async #orderWhole(command: LogCommand): Promise<Reply<QueueResult>> {
     const { logs: { context }, log: name } = this.#ref;
     let { log, reply } = await orderFor<QueueResult>(context, name, command);
-    const options = { ...command.options, generation: generationOf(log.name) };
+    const options = { ...forLaterSteps(command.options), generation: generationOf(log.name) };
     while (reply.result.kind === "partial") {
       reply = await orderAnywhere<QueueResult>(context, name, { ...command, options });
     }

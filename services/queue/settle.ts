@@ -6,6 +6,7 @@ import { errorFrom, extended, reasonOf, reworded } from "../../core/reasons.ts";
 import { groupName, groupsReaching } from "../../core/topology.ts";
 import type { CallOptions, Version } from "../api.ts";
 import type { Context } from "../call/context.ts";
+import { forLaterSteps } from "../call/deadline.ts";
 import { type PeerCall, peerCall } from "../call/peers/operations.ts";
 import { followingRedirects } from "../call/peers/redirects.ts";
 import { areShards } from "../erasure/residency.ts";
@@ -72,7 +73,7 @@ export async function deadLetter(
 ): Promise<SettleResult> {
   const { logs: { context }, log, consumer } = ref;
   const bytesMax = context.limits.valueBytesMax;
-  const rest = withoutConsistency(options);
+  let rest = withoutConsistency(options);
   const results: DispositionResult[] = [];
   let position = "";
   for (const job of jobs) {
@@ -103,6 +104,7 @@ export async function deadLetter(
     });
     results.push(settled.results[0]!);
     position = settled.position;
+    rest = forLaterSteps(rest);
   }
   return { results, position };
 }

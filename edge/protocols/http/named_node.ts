@@ -22,7 +22,7 @@ import { admittedOf, waitSignal } from "./sessions.ts";
 import { streamFor, streamReply } from "./streams/streams.ts";
 
 const timeoutHeader = "carillon-timeout";
-/** The timestamp at which a write was forwarded, and that at which it arrived if it was late. */
+/** The timestamp at which a write was forwarded, and that at which it arrived if it seemed late. A resend has both. */
 const sentHeader = "carillon-sent";
 const arrivedHeader = "carillon-arrived";
 /** The allowance for the difference of the two nodes' clocks. */
@@ -70,11 +70,12 @@ export async function forwardToNode(
     limits,
     request,
     async (path, outgoing) => {
-      const send = (sent: number | undefined): Promise<Response> => {
+      const send = (sent: number | undefined, arrived?: string): Promise<Response> => {
         const headers = {
           ...outgoing.headers,
           ...marks,
           ...sent !== undefined && { [sentHeader]: `${sent}` },
+          ...arrived !== undefined && { [arrivedHeader]: arrived },
         };
         return access.sendToNode(node.id, path, { ...outgoing, headers }).catch(lost);
       };
@@ -82,16 +83,19 @@ export async function forwardToNode(
       const first = await send(writes ? access.stamp() : undefined);
       const arrived = first.headers.get(arrivedHeader);
       if (arrived === null || outgoing.signal?.aborted) return first;
-      // A leap of the timestamps may have made it late. So it is dated again, by the named node's clock.
+      // The two clocks may differ. So it is dated again, by the named node's clock.
       first.body?.cancel().catch(() => {});
-      return await send(Number(arrived) - Math.ceil((access.clock.mono() - sentMs) * 1_000));
+      return await send(Number(arrived) - Math.ceil((access.clock.mono() - sentMs) * 1_000), arrived);
     },
   );
   if (writes && response.ok) admittedOf(request)!.effects.add();
   return await forwarded(server, request, response, lost);
 }
 
-/** At the named node, counts the time that a write was on its way towards its timeout. Returns a refusal if none is left. */
+/**
+ * At the named node, counts the time that a write was on its way towards its timeout. Only this node's clock can measure
+ * that, so a write that seems late by another's is refused, and comes again.
+ */
 export function countTransit({ access, limits }: ServerContext, request: Request): Reply | undefined {
   const sent = request.headers.get(sentHeader);
   if (sent === null) return;
@@ -99,9 +103,11 @@ export function countTransit({ access, limits }: ServerContext, request: Request
   if (admitted === undefined || stamp === undefined) return;
   const transitMs = (stamp - Number(sent)) / 1_000 - admitted.ageMs() - skewMs;
   if (!(transitMs > 0)) return;
-  admitted.transitMs = transitMs;
-  if (transitMs < (timeoutIn(request.headers, limits) ?? limits.timeoutMs)) return;
-  const message = "Cannot serve this request: its timeout passed on the way from another node";
+  const timeoutMs = timeoutIn(request.headers, limits) ?? limits.timeoutMs;
+  if (request.headers.has(arrivedHeader) && transitMs < timeoutMs) {
+    return void (admitted.transitMs = transitMs);
+  }
+  const message = "Cannot serve this request: it was too long on the way from another node";
   return problemReply(new CarillonError("timeout", message, { retryable: true }), {
     [arrivedHeader]: `${stamp}`,
   });

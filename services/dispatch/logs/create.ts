@@ -4,6 +4,7 @@ import type { GroupId } from "../../../core/ids.ts";
 import { groupName, isOpen } from "../../../core/topology.ts";
 import type { CallOptions, Log, LogInfo, LogSettings } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
+import { forLaterSteps } from "../../call/deadline.ts";
 import { carrying, Effects } from "../../call/effects.ts";
 import { indexFull } from "../../call/memory/key_space.ts";
 import { parseGroup } from "../../call/group_names.ts";
@@ -70,7 +71,7 @@ export async function createLog(
   const stored = storedName(name, result.generation);
   const now = knownLog(context, name);
   const listed = now?.name === stored && now.home === result.home ? now : { name: stored, home: result.home };
-  const rest = withoutConsistency(options);
+  const rest = forLaterSteps(withoutConsistency(options));
   // Only a replica knows whether the log still exists.
   if (context.peers.isReady && !context.replicas.logs.has(result.home)) context.replicas.log(result.home);
   const there = context.replicas.logs.get(result.home);

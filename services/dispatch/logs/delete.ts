@@ -5,6 +5,7 @@
 import { comparePositions, formatPosition, start } from "../../../core/position.ts";
 import type { DropOptions, IdempotentOptions, LogDeleted } from "../../api.ts";
 import type { Context } from "../../call/context.ts";
+import { forLaterSteps } from "../../call/deadline.ts";
 import { parseScopedKey, replayed } from "../../call/idempotency/idempotency.ts";
 import { order } from "../../call/order.ts";
 import { ready } from "../../call/ready.ts";
@@ -54,7 +55,7 @@ export async function deleteLog(
     listed = await relocated(context, listed, rest);
   }
   const { result, position = start } = reply ?? {};
-  const removed = await removeFromCatalog(context, log, what, rest);
+  const removed = await removeFromCatalog(context, log, what, forLaterSteps(rest));
   return {
     // A replayed deletion reports the result of the original.
     existed: "replayed" in wasReplayed || result?.kind === "deleted" && result.existed,

@@ -2,14 +2,10 @@
 import { expect, spyOn, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
-import {
-  acceptDeadline,
-  callerEndOf,
-  deadlineAt,
-  endOfWrite,
-} from "../../../services/call/deadline.ts";
+import { acceptDeadline, callerEndOf, deadlineAt, endOfWrite } from "../../../services/call/deadline.ts";
 import { keysMoving } from "../../../services/call/peers/redirects.ts";
 import { withoutConsistency } from "../../../services/log/find.ts";
+import * as largeTrim from "../../../services/log/large_trim.ts";
 import { Cluster } from "../../harness/cluster.ts";
 import { failure } from "../../harness/failure.ts";
 import { reaching } from "../../harness/marks.ts";
@@ -250,11 +246,11 @@ test("each step of a range deletion or a replay has its own timeout", async () =
   await consumer.settle({ fail: (await consumer.take()).jobs.map(({ id }) => id) });
   using _ = spyOn(cluster.at("n2").clientOrder, "followSession").mockImplementation(() => cluster.sleep(600));
   const [session, options] = [node.session(position), { timeoutMs: 500 }];
-  expect(await session.kv.deleteRange({ key: "order" }, options)).toMatchObject({ deleted: 1 });
+  expect(await session.kv.deleteRange({ prefix: "order" }, options)).toMatchObject({ deleted: 1 });
   using _waits = spyOn(cluster.at("n2").context.upgraded, "checkBase").mockImplementation(() =>
     cluster.sleep(600)
   );
-  expect(await session.log("mails").replay("sender", options)).toMatchObject({ count: 1 });
+  expect(await (session.log("mails") as Queue).replay("sender", options)).toMatchObject({ count: 1 });
 });
 
 test("a write that is redirected keeps its deadline", async () => {
@@ -349,4 +345,47 @@ for (const [name, [path, init]] of Object.entries(namedWrites)) {
     await write(cluster);
     expect(await text(cluster, "order")).toBe("pending");
   });
+
+  test(`a clock that is ahead by nearly the timeout does not fail a ${name} at a named node`, async () => {
+    await using cluster = await started();
+    const { multiGroup } = cluster.at("n2").context.orderer;
+    const leapt = multiGroup.clock().stamp + 9_900_000;
+    using _ = beforeHop(cluster, () => multiGroup.observe(leapt));
+    using _waits = slowCommands(cluster, 1_000);
+    await write(cluster);
+    expect(await text(cluster, "order")).toBe("pending");
+  });
 }
+
+function slowCommands(cluster: Cluster, ms: number): Disposable {
+  return spyOn(cluster.at("n2").context.upgraded, "checkBase").mockImplementation(() => cluster.sleep(ms));
+}
+
+test("moving many jobs to the dead letters may take longer than one timeout", async () => {
+  await using cluster = await started();
+  const log = cluster.node("n2").log("mails");
+  await log.create();
+  await log.appendAll(Array.from({ length: 16 }, String));
+  const consumer = log.consumer("sender");
+  const fail = (await consumer.take({ limit: 8 })).jobs.map(({ id }) => id);
+  await consumer.take({ limit: 8, leaseMs: 1_000 });
+  await cluster.sleep(2_000);
+  using _ = slowCommands(cluster, 200);
+  expect(await consumer.settle({ fail, timeoutMs: 1_000 })).toMatchObject({ lost: [] });
+  expect(await consumer.take({ limit: 8, maxTries: 1, timeoutMs: 1_000 })).toMatchObject({ jobs: [] });
+  expect(await consumer.info()).toMatchObject({ failed: 16 });
+});
+
+test("each step of a log's creation, a large trim and a deletion has its own timeout", async () => {
+  await using cluster = await started();
+  const log = cluster.node("n2").log("mails");
+  const options = { timeoutMs: 1_000, insist: true };
+  using _ = slowCommands(cluster, 600);
+  await log.create({ consumers: ["a", "b"], timeoutMs: 1_000 });
+  await log.appendAll(["1", "2", "3", "4"]);
+  using steps = spyOn(largeTrim, "firstStep").mockReturnValueOnce(1).mockReturnValueOnce(1)
+    .mockReturnValueOnce(2);
+  expect(await log.trim(4, options)).toMatchObject({ first: 4 });
+  expect(steps).toHaveBeenCalledTimes(4);
+  expect(await log.delete(options)).toMatchObject({ existed: true });
+});
