@@ -2,6 +2,7 @@
 import { expect, spyOn, test } from "bun:test";
 import { parseTopology } from "../../../core/topology.ts";
 import { withMeta } from "../../../edge/cluster/document/document.ts";
+import type { Queue } from "../../../services/api.ts";
 import { acceptDeadline, callerEndOf, deadlineAt, endOfWrite } from "../../../services/call/deadline.ts";
 import { keysMoving } from "../../../services/call/peers/redirects.ts";
 import { withoutConsistency } from "../../../services/log/find.ts";
