@@ -240,14 +240,14 @@ test("each step of a range deletion or a replay has its own timeout", async () =
   await using cluster = await started();
   const node = cluster.node("n2");
   const { position } = await node.kv.read("order");
-  await node.kv.put("order", "new");
+  await node.kv.put("order/1", "new");
   await node.log("mails").create();
   await node.log("mails").append("first");
   const consumer = node.log("mails").consumer("sender");
   await consumer.settle({ fail: (await consumer.take()).jobs.map(({ id }) => id) });
   using _ = spyOn(cluster.at("n2").clientOrder, "followSession").mockImplementation(() => cluster.sleep(600));
   const [session, options] = [node.session(position), { timeoutMs: 500 }];
-  expect(await session.kv.deleteRange({ prefix: "order" }, options)).toMatchObject({ deleted: 1 });
+  expect(await session.kv.deleteRange({ prefix: "order/" }, options)).toMatchObject({ deleted: 1 });
   using _waits = spyOn(cluster.at("n2").context.upgraded, "checkBase").mockImplementation(() =>
     cluster.sleep(600)
   );
