@@ -24,12 +24,6 @@ const cluster: readonly Finding[] = [{
   harm: "transient",
   evidence: { kind: "code", file: "edge/cluster/status/pending.ts", quote: 'symptom === "disk-full"' },
 }, {
-  name: "deadline-restarts-after-a-wait",
-  summary:
-    "A call has no single end time. Its timeout begins again after each wait at the receiving node, as for a lookup, a move or a quota, and after the hop of `?node=`. If the client has given up by then, the write can be ordered a timeout later than its deadline, and replace a newer value. Found by reading.",
-  harm: "wrong data",
-  evidence: { kind: "code", file: "services/call/order.ts", quote: "let endsAt = callerEndOf(options);" },
-}, {
   name: "trimmed-copy-blocks-group",
   summary:
     "A replica decides an unvoted command of 0.1.x from its copy in each other group's log, or from the record of that copy in the group's checkpoints. If 0.5.0 or an earlier release wrote the first checkpoint that covers the copy, there is no record. If no replica of the first group has the outcome by then, that group stays blocked. Found by reading.",
