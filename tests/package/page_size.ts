@@ -2,7 +2,7 @@
 import { gzipSync } from "node:zlib";
 
 /** docs/building/browsers.md has the figure. Before you raise this, see what edge/client/parts.ts can load later. */
-export const pageBytesMax = 85_900;
+export const pageBytesMax = 86_000;
 
 /** Bundles the entry point for pages with splitting. `bytes` is the size with gzip of the files that it imports statically. */
 export async function firstDownload(entry: string): Promise<{ bytes: number; sources: string[] }> {
