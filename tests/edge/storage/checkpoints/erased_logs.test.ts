@@ -255,7 +255,7 @@ slow.test("an upgraded node erases the records that its earlier purges have left
   older.mockRestore();
   await cluster.kill("eu1");
   const file = join(cluster.directory("eu1"), "erasure");
-  const { logs: _, ...facts } = JSON.parse(readFileSync(file, "utf8").split("\n")[0]!);
+  const { logs: _, inherited: __, ...facts } = JSON.parse(readFileSync(file, "utf8").split("\n")[0]!);
   writeFileSync(file, checkedText(facts, runtime.crc32));
   expect([facts.isDue, kindsWith(cluster, secret, "eu1")]).toEqual([false, ["data"]]);
   await cluster.restart(["eu1"]);
