@@ -154,6 +154,13 @@ slow.test("a pending fence for a range that hides keys holds up neither the upgr
   expect([await site.read("n3", key), await site.read("n3", "user/bob")]).toEqual(["Ada", "Bob"]);
 });
 
+test("a group refuses to give up a range in which it has a single key", async () => {
+  await using site = await Site.startFromFiles(1, splitAt("x"));
+  await site.cluster.node("n1").kv.put(key, "Ada");
+  await fence(site, 1, 3);
+  expect(site.cluster.at("n1").movingMachines.kvs.get(1)!.machine.moves.hasLeft(key)).toBe(false);
+});
+
 test("a group stores the number of its last fence, and ignores earlier ones", () => {
   const [moves, restored] = [new Moves(), new Moves()];
   const edit = { from: "m", to: "x", number: 2, attempt: 0 };
