@@ -36,6 +36,49 @@ const cluster: readonly Finding[] = [{
   harm: "wrong data",
   evidence: { kind: "code", file: "docs/reference/guarantees.md", quote: "from the client to that" },
 }, {
+  name: "replay-needs-dropped-replica",
+  summary:
+    "A node drops its replica of a group without first checkpointing its other groups past the unvoted commands of 0.1.x that they share with it. After a restart it replays such a command, and needs the outcome from a node that has all its groups. If that node is lost, the group stays blocked, and so does the recovery.",
+  harm: "lasting",
+  evidence: {
+    kind: "seed",
+    cause: { file: "core/merge/legacy/barrier.ts", quote: "return merge.canTakeWithout(group);" },
+    test: "tests/edge/cluster/regrouped_nodes.test.ts",
+    oracle: "recovery",
+    message: /^still waiting for the recovery$/,
+    counted: ["features: legacy-commit", "features: region-loss", "recoveries: survivors that lag"],
+    seen: {
+      commit: "980aa021",
+      target: { simulator: "world" },
+      seed: 457868558,
+      message: "still waiting for the recovery",
+    },
+  },
+}, {
+  name: "regrouped-node-fails-backup",
+  summary:
+    "A node that drops a replica ends all its streams with `unreachable`. A backup that is just opening one takes that for a lost quorum, unless its own node has adopted the change too. It fails with `no-quorum`, or lists the group as missing if it may be partial.",
+  harm: "transient",
+  evidence: {
+    kind: "seed",
+    cause: {
+      file: "services/dispatch/gather/backup.ts",
+      quote: "absences.length > 0 && topology.groups !== topologyBefore.groups",
+    },
+    test: "tests/edge/cluster/regrouped_nodes.test.ts",
+    oracle: "errors",
+    message:
+      /nothing explains no-quorum .*\(disturbed: nothing\): Cannot make a whole backup: group "\w+" has no quorum/,
+    counted: ["features: backups", "features: sparse", "features: group-removal"],
+    seen: {
+      commit: "980aa021",
+      target: { simulator: "world" },
+      seed: 457868553,
+      message:
+        'nothing explains no-quorum for the call of saver 5 at n1 from 2481 to 2573 ms (disturbed: nothing): Cannot make a whole backup: group "g3" has no quorum; to save the rest, use --partial (HTTP: ?partial=true)',
+    },
+  },
+}, {
   name: "doctor-fails-on-new-link",
   summary:
     "`doctor` counts a link that is still being opened as failed. So its first run can fail in a healthy cluster whose regions have had no contact. A repeat passes. Reproduced.",
