@@ -79,6 +79,12 @@ const cluster: readonly Finding[] = [{
     },
   },
 }, {
+  name: "lost-tail-counts-as-repaired",
+  summary:
+    "A truncated tail counts as repaired once the node votes again, whether or not a peer had its writes. If the last batch is destroyed at every node that held it, the group continues without an acknowledged write, the nodes report `repaired`, and `doctor` passes. Reproduced.",
+  harm: "lost data",
+  evidence: { kind: "code", file: "edge/storage/journal/disk_journal.ts", quote: "(isTruncated ? 1 : 0)" },
+}, {
   name: "doctor-fails-on-new-link",
   summary:
     "`doctor` counts a link that is still being opened as failed. So its first run can fail in a healthy cluster whose regions have had no contact. A repeat passes. Reproduced.",
